@@ -13,8 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
 
-use trialog_base::config::tiering::{self, Tiering};
-use trialog_base::config::{Config, LogConfig, broker_key};
+use trialog_base::config::{Config, LogConfig, broker_key, topic_key};
 use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::DeletionEvent;
@@ -195,7 +194,7 @@ impl Replicas {
                 let log = partition.log;
                 mutate!(cx.mutants, Mutant::ConfigureRetentionAtNextChange
                 if partition.assignment().leader == NodeId::NONE
-                => let topic = trialog_log::LogConfig {
+                => let topic = LogConfig {
                     retention_ms: store_config(config).default_config.retention_ms,
                     ..topic.clone()
                 });
@@ -539,24 +538,20 @@ pub fn store_config(config: &Config) -> StoreConfig {
     let defaults = StoreConfig::default();
     let positive = |value: i64| u64::try_from(value).unwrap_or(0);
     let int = |value: i64| u32::try_from(value).unwrap_or(u32::MAX);
-    let default_config = trialog_log::LogConfig {
-        may_be_tiered: config.remote_log_storage_system_enable(),
-        ..trialog_log::LogConfig::from(&LogConfig::resolve(config, &BTreeMap::new()))
-    };
     // Nothing may remove a record of the metadata log before a snapshot holds it.
-    let metadata_config = trialog_log::LogConfig {
+    let metadata_config = LogConfig {
         segment_bytes: int(config.metadata_log_segment_bytes()),
         segment_ms: config.metadata_log_segment_ms(),
         retention_ms: -1,
         retention_bytes: -1,
-        ..trialog_log::LogConfig::default()
+        ..LogConfig::default()
     };
     StoreConfig {
         node_id: NodeId(config.node_id()),
         metadata_dir: config.metadata_log_dir(),
         is_metadata_dir_separate: config.metadata_log_dir() >= config.data_dirs().len(),
         metadata_config,
-        default_config,
+        default_config: LogConfig::resolve(config, &BTreeMap::new()),
         hot_bytes: config.cache_bytes() - config.block_cache_bytes(),
         cold_bytes: config.block_cache_bytes(),
         producer_id_expiration_ms: config.producer_id_expiration_ms(),
@@ -579,7 +574,7 @@ pub fn store_config(config: &Config) -> StoreConfig {
 struct Properties<'a> {
     image: &'a Image,
     config: &'a Config,
-    last: Option<(Str, trialog_log::LogConfig, u32)>,
+    last: Option<(Str, LogConfig, u32)>,
 }
 
 impl<'a> Properties<'a> {
@@ -592,7 +587,7 @@ impl<'a> Properties<'a> {
     }
 
     /// A topic's log configuration and its `min.insync.replicas`.
-    fn of(&mut self, topic: &Str, mutants: &mut Mutants) -> (trialog_log::LogConfig, u32) {
+    fn of(&mut self, topic: &Str, mutants: &mut Mutants) -> (LogConfig, u32) {
         if let Some((name, properties, min_isr)) = &self.last {
             let is_cached = name == topic;
             mutate!(mutants, Mutant::KeepPropertiesOfNeighbour => let is_cached = true);
@@ -600,19 +595,14 @@ impl<'a> Properties<'a> {
                 return (properties.clone(), *min_isr);
             }
         }
-        let resource = Resource::topic(topic.clone());
-        let resolved = LogConfig::resolve(self.config, self.image.config(&resource));
-        let mut properties = trialog_log::LogConfig {
-            may_be_tiered: self.config.remote_log_storage_system_enable(),
-            tiering: Tiering::of(self.config, self.image.config(&resource))
-                .filter(|_| !tiering::is_always_local(topic)),
-            ..trialog_log::LogConfig::from(&resolved)
-        };
+        let overrides = self.image.config(&Resource::topic(topic.clone()));
+        let mut properties = LogConfig::resolve(self.config, overrides);
         properties.restrict_for_tiering(topic);
+        let value = |key| self.config.topic_value::<i64>(key, overrides);
         mutate!(mutants, Mutant::RelaxFlushOfEachMessage
-            if resolved.flush_messages == 1 && resolved.flush_ms < i64::MAX
-            => properties.flush_ms = Some(resolved.flush_ms));
-        let min_isr = resolved.min_insync_replicas;
+            if value(topic_key::FLUSH_MESSAGES) == 1 && value(topic_key::FLUSH_MS) < i64::MAX
+            => properties.flush_ms = Some(value(topic_key::FLUSH_MS)));
+        let min_isr = u32::try_from(value(topic_key::MIN_INSYNC_REPLICAS)).unwrap_or(0);
         self.last = Some((topic.clone(), properties.clone(), min_isr));
         (properties, min_isr)
     }

@@ -11,13 +11,11 @@ use std::collections::BTreeMap;
 
 use trialog_base::config::table::{self, Value};
 use trialog_base::config::tiering::{self, Tiering};
-use trialog_base::config::{self, Config};
+use trialog_base::config::{self, Config, LogConfig, TimestampType};
 use trialog_base::io::Effect;
-use trialog_base::work::TimestampType;
 use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
 use trialog_group::Groups;
-use trialog_log::LogConfig;
 use trialog_metadata::{Image, Resource};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
@@ -201,7 +199,7 @@ fn wrong_field(
     let mut expected = LogConfig {
         may_be_tiered: broker.remote_log_storage_system_enable(),
         tiering: Tiering::of(broker, overrides).filter(|_| !tiering::is_always_local(topic)),
-        ..LogConfig::from(&config::LogConfig::resolve(broker, overrides))
+        ..LogConfig::resolve(broker, overrides)
     };
     expected.restrict_for_tiering(topic);
     if *log == expected {

@@ -326,8 +326,7 @@ impl Properties {
     /// Warnings about valid values that probably do not do what the operator expects.
     fn surprises(&self, config: &Config) -> Vec<String> {
         let defaults = LogConfig::resolve(config, &BTreeMap::new());
-        let is_relaxed =
-            config.roles().broker && trialog_log::LogConfig::from(&defaults).has_relaxed_flush();
+        let is_relaxed = config.roles().broker && defaults.has_relaxed_flush();
         let mut warnings = Vec::new();
         if self.get("broker.rack") == Some("") {
             warnings.push(self.at(

@@ -1,29 +1,19 @@
 //! The configuration of a topic's log. Topic properties override broker properties, which override the defaults.
 //!
-//! The fields have the names and units of the topic properties.
+//! A property that no log uses, such as `min.insync.replicas`, is read with [`Config::topic_value`].
 
 use std::collections::BTreeMap;
 
+use trialog_wire::batch::Compression;
+
 use super::replication::has_lowered_min_isr;
 use super::table::{self, ConfigError, Property, Value};
+use super::tiering::{METADATA_TOPIC, Tiering, is_always_local};
 use super::{Config, Dynamic, PropertyType, TopicKey, topic_key};
 
-/// Which codec the broker stores batches in.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CompressionType {
-    /// As the producer sent them.
-    Producer,
-    /// Not compressed.
-    Uncompressed,
-    /// gzip.
-    Gzip,
-    /// snappy.
-    Snappy,
-    /// lz4.
-    Lz4,
-    /// zstd.
-    Zstd,
-}
+/// The size limit of a batch in bytes, whatever `max.message.bytes` says. Reads from disk hold a
+/// whole batch in memory.
+pub const BATCH_MAX: u32 = 128 << 20;
 
 /// The source of record timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,67 +24,61 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// Every property of a log, resolved. Times in milliseconds, sizes in bytes; -1 is "no limit" where the property says so.
+/// The properties of a topic's logs. Times are in milliseconds, and sizes in bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// `cleanup.policy` has `delete`.
-    pub delete: bool,
-    /// `cleanup.policy` has `compact`.
-    pub compact: bool,
-    /// `compression.type`.
-    pub compression_type: CompressionType,
-    /// `compression.gzip.level`.
-    pub compression_gzip_level: i32,
-    /// `compression.lz4.level`.
-    pub compression_lz4_level: i32,
-    /// `compression.zstd.level`.
-    pub compression_zstd_level: i32,
-    /// `delete.retention.ms`.
-    pub delete_retention_ms: i64,
-    /// `file.delete.delay.ms`.
-    pub file_delete_delay_ms: i64,
-    /// `flush.messages`; `i64::MAX` is unset.
-    pub flush_messages: i64,
-    /// `flush.ms`; `i64::MAX` is unset.
-    pub flush_ms: i64,
+    /// `segment.bytes`, or `internal.segment.bytes`.
+    pub segment_bytes: u32,
+    /// `segment.ms`, or the `max.compaction.lag.ms` of a compacted topic if that is lower.
+    pub segment_ms: i64,
+    /// `segment.jitter.ms`.
+    pub segment_jitter_ms: i64,
+    /// `segment.index.bytes`.
+    pub segment_index_bytes: u32,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u32,
-    /// `max.compaction.lag.ms`.
-    pub max_compaction_lag_ms: i64,
-    /// `max.decompressed.message.bytes`: the longest record in a compressed batch.
-    pub max_decompressed_message_bytes: u32,
-    /// `max.message.bytes`: the longest batch.
-    pub max_message_bytes: u32,
-    /// `message.timestamp.after.max.ms`.
-    pub message_timestamp_after_max_ms: i64,
-    /// `message.timestamp.before.max.ms`.
-    pub message_timestamp_before_max_ms: i64,
-    /// `message.timestamp.type`.
-    pub message_timestamp_type: TimestampType,
-    /// `min.cleanable.dirty.ratio`, in millionths.
-    pub min_cleanable_ratio_ppm: u32,
-    /// `min.compaction.lag.ms`.
-    pub min_compaction_lag_ms: i64,
-    /// `min.insync.replicas`.
-    pub min_insync_replicas: u32,
-    /// `preallocate`.
-    pub preallocate: bool,
-    /// `retention.bytes`; negative: no limit.
-    pub retention_bytes: i64,
-    /// `retention.ms`; -1: no limit.
+    /// `retention.ms`; -1 is without limit.
     pub retention_ms: i64,
     /// `trialog.retention.from.arrival`, which no topic overrides.
     pub retention_from_arrival: bool,
-    /// `segment.bytes` (or `internal.segment.bytes`).
-    pub segment_bytes: u32,
-    /// `segment.index.bytes`.
-    pub segment_index_bytes: u32,
-    /// `segment.jitter.ms`.
-    pub segment_jitter_ms: i64,
-    /// `segment.ms`.
-    pub segment_ms: i64,
-    /// `unclean.leader.election.enable`.
-    pub unclean_leader_election_enable: bool,
+    /// `retention.bytes`; -1 is without limit.
+    pub retention_bytes: i64,
+    /// `file.delete.delay.ms`.
+    pub file_delete_delay_ms: i64,
+    /// `cleanup.policy` contains `compact`.
+    pub compact: bool,
+    /// `cleanup.policy` contains `delete`.
+    pub delete: bool,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+    /// `min.compaction.lag.ms`.
+    pub min_compaction_lag_ms: i64,
+    /// `max.compaction.lag.ms`.
+    pub max_compaction_lag_ms: i64,
+    /// `min.cleanable.dirty.ratio`, in millionths.
+    pub min_cleanable_ratio_ppm: u32,
+    /// `flush.messages` if it was set to more than 1: appends do not wait for a sync, one follows after so many records.
+    pub flush_messages: Option<i64>,
+    /// `flush.ms` if it is above 0, unless `flush.messages` is 1: appends do not wait for a sync, one follows after so long.
+    pub flush_ms: Option<i64>,
+    /// `max.message.bytes`: the longest batch.
+    pub max_message_bytes: u32,
+    /// `max.decompressed.message.bytes`: the longest record in a compressed batch.
+    pub max_decompressed_message_bytes: u32,
+    /// `message.timestamp.type`.
+    pub timestamp_type: TimestampType,
+    /// `message.timestamp.before.max.ms`.
+    pub timestamp_before_max_ms: i64,
+    /// `message.timestamp.after.max.ms`.
+    pub timestamp_after_max_ms: i64,
+    /// `compression.type`; `None` is `producer`.
+    pub compression: Option<Compression>,
+    /// The level of `compression`'s codec.
+    pub compression_level: i32,
+    /// The broker has tiered storage, so the log may start below its first segment, now or after a restart.
+    pub may_be_tiered: bool,
+    /// The properties of a tiered topic.
+    pub tiering: Option<Tiering>,
 }
 
 /// A topic's properties, resolved; in the order of [`table::TOPIC`].
@@ -111,32 +95,47 @@ impl LogConfig {
         });
         LogConfig {
             retention_from_arrival: config.trialog_retention_from_arrival(),
+            may_be_tiered: config.remote_log_storage_system_enable(),
+            tiering: Tiering::of(config, topic),
             ..Resolved(values.collect()).log_config()
         }
     }
 
-    /// The configuration when no property is set.
+    /// Enforces the rules of tiered storage. A topic's properties are validated only when they change, not when a default of the brokers does.
+    pub fn restrict_for_tiering(&mut self, topic: &str) {
+        if self.may_be_tiered && topic == METADATA_TOPIC {
+            (self.delete, self.compact) = (false, false);
+        }
+        self.tiering = self.tiering.filter(|_| !is_always_local(topic));
+        let Some(tiering) = &mut self.tiering else {
+            return;
+        };
+        // The cleaner would drop tombstones and markers whose records are remote.
+        self.compact = false;
+        for (local, total) in [
+            (&mut tiering.local_retention_ms, self.retention_ms),
+            (&mut tiering.local_retention_bytes, self.retention_bytes),
+        ] {
+            if total >= 0 && !(0..=total).contains(local) {
+                *local = total;
+            }
+        }
+    }
+
+    /// Whether flushing is relaxed, so that an append is acknowledged once it is written.
     #[must_use]
-    pub fn defaults() -> LogConfig {
+    pub fn has_relaxed_flush(&self) -> bool {
+        self.flush_messages.is_some() || self.flush_ms.is_some()
+    }
+}
+
+impl Default for LogConfig {
+    /// The defaults in `topic.txt`, which are Kafka's.
+    fn default() -> LogConfig {
         let values = table::TOPIC
             .iter()
             .map(|row| row.default().cloned().unwrap_or(Value::Null));
         Resolved(values.collect()).log_config()
-    }
-
-    /// The longest time that a segment may stay active: `segment.ms`, or `max.compaction.lag.ms` of a compacted topic.
-    #[must_use]
-    pub fn max_segment_ms(&self) -> i64 {
-        if self.compact && self.max_compaction_lag_ms > 0 {
-            return self.max_compaction_lag_ms.min(self.segment_ms);
-        }
-        self.segment_ms
-    }
-
-    /// Whether a flush property demands a sync for every record.
-    #[must_use]
-    pub fn syncs_each_record(&self) -> bool {
-        self.flush_messages <= 1 || self.flush_ms == 0
     }
 }
 
@@ -314,55 +313,74 @@ impl Resolved {
         policies.iter().any(|item| item == policy)
     }
 
+    /// The codec and its level.
+    fn compression(&self) -> (Option<Compression>, i32) {
+        let leveled = |codec, key| (Some(codec), self.small(key));
+        match self.get(topic_key::COMPRESSION_TYPE) {
+            "uncompressed" => (Some(Compression::None), 0),
+            "gzip" => leveled(Compression::Gzip, topic_key::COMPRESSION_GZIP_LEVEL),
+            "snappy" => (Some(Compression::Snappy), 0),
+            "lz4" => leveled(Compression::Lz4, topic_key::COMPRESSION_LZ4_LEVEL),
+            "zstd" => leveled(Compression::Zstd, topic_key::COMPRESSION_ZSTD_LEVEL),
+            _ => (None, 0),
+        }
+    }
+
+    /// `flush.messages=1` and `flush.ms=0` are the same as the default: every append waits for its
+    /// sync. As in Kafka, where either limit causes a sync, the other does not relax that.
+    fn flush_limit(&self, key: TopicKey<i64>) -> Option<i64> {
+        let syncs_each_record =
+            self.get(topic_key::FLUSH_MESSAGES) <= 1 || self.get(topic_key::FLUSH_MS) == 0;
+        Some(self.get(key)).filter(|limit| *limit != i64::MAX && !syncs_each_record)
+    }
+
     fn log_config(&self) -> LogConfig {
         let internal = self.get(topic_key::INTERNAL_SEGMENT_BYTES);
         let internal = u32::try_from(internal.unwrap_or(0)).unwrap_or(0);
+        let compact = self.has_policy("compact");
+        let max_compaction_lag_ms = self.get(topic_key::MAX_COMPACTION_LAG_MS);
+        let segment_ms = self.get(topic_key::SEGMENT_MS);
+        let (compression, compression_level) = self.compression();
         LogConfig {
-            delete: self.has_policy("delete"),
-            compact: self.has_policy("compact"),
-            min_cleanable_ratio_ppm: self
-                .get(topic_key::MIN_CLEANABLE_DIRTY_RATIO)
-                .scaled(1_000_000) as u32,
-            compression_type: match self.get(topic_key::COMPRESSION_TYPE) {
-                "uncompressed" => CompressionType::Uncompressed,
-                "gzip" => CompressionType::Gzip,
-                "snappy" => CompressionType::Snappy,
-                "lz4" => CompressionType::Lz4,
-                "zstd" => CompressionType::Zstd,
-                _ => CompressionType::Producer,
-            },
-            compression_gzip_level: self.small(topic_key::COMPRESSION_GZIP_LEVEL),
-            compression_lz4_level: self.small(topic_key::COMPRESSION_LZ4_LEVEL),
-            compression_zstd_level: self.small(topic_key::COMPRESSION_ZSTD_LEVEL),
-            delete_retention_ms: self.get(topic_key::DELETE_RETENTION_MS),
-            file_delete_delay_ms: self.get(topic_key::FILE_DELETE_DELAY_MS),
-            flush_messages: self.get(topic_key::FLUSH_MESSAGES),
-            flush_ms: self.get(topic_key::FLUSH_MS),
-            index_interval_bytes: self.size(topic_key::INDEX_INTERVAL_BYTES),
-            max_compaction_lag_ms: self.get(topic_key::MAX_COMPACTION_LAG_MS),
-            max_decompressed_message_bytes: self.size(topic_key::MAX_DECOMPRESSED_MESSAGE_BYTES),
-            max_message_bytes: self.size(topic_key::MAX_MESSAGE_BYTES),
-            message_timestamp_after_max_ms: self.get(topic_key::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
-            message_timestamp_before_max_ms: self.get(topic_key::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
-            message_timestamp_type: match self.get(topic_key::MESSAGE_TIMESTAMP_TYPE) {
-                "LogAppendTime" => TimestampType::LogAppendTime,
-                _ => TimestampType::CreateTime,
-            },
-            min_compaction_lag_ms: self.get(topic_key::MIN_COMPACTION_LAG_MS),
-            min_insync_replicas: self.size(topic_key::MIN_INSYNC_REPLICAS),
-            preallocate: self.get(topic_key::PREALLOCATE),
-            retention_bytes: self.get(topic_key::RETENTION_BYTES),
-            retention_ms: self.get(topic_key::RETENTION_MS),
-            retention_from_arrival: false,
             segment_bytes: if internal > 0 {
                 internal
             } else {
                 self.size(topic_key::SEGMENT_BYTES)
             },
-            segment_index_bytes: self.size(topic_key::SEGMENT_INDEX_BYTES),
+            segment_ms: if compact && max_compaction_lag_ms > 0 {
+                segment_ms.min(max_compaction_lag_ms)
+            } else {
+                segment_ms
+            },
             segment_jitter_ms: self.get(topic_key::SEGMENT_JITTER_MS),
-            segment_ms: self.get(topic_key::SEGMENT_MS),
-            unclean_leader_election_enable: self.get(topic_key::UNCLEAN_LEADER_ELECTION_ENABLE),
+            segment_index_bytes: self.size(topic_key::SEGMENT_INDEX_BYTES),
+            index_interval_bytes: self.size(topic_key::INDEX_INTERVAL_BYTES),
+            retention_ms: self.get(topic_key::RETENTION_MS),
+            retention_from_arrival: false,
+            retention_bytes: self.get(topic_key::RETENTION_BYTES),
+            file_delete_delay_ms: self.get(topic_key::FILE_DELETE_DELAY_MS),
+            compact,
+            delete: self.has_policy("delete"),
+            delete_retention_ms: self.get(topic_key::DELETE_RETENTION_MS),
+            min_compaction_lag_ms: self.get(topic_key::MIN_COMPACTION_LAG_MS),
+            max_compaction_lag_ms,
+            min_cleanable_ratio_ppm: self
+                .get(topic_key::MIN_CLEANABLE_DIRTY_RATIO)
+                .scaled(1_000_000) as u32,
+            flush_messages: self.flush_limit(topic_key::FLUSH_MESSAGES),
+            flush_ms: self.flush_limit(topic_key::FLUSH_MS),
+            max_message_bytes: self.size(topic_key::MAX_MESSAGE_BYTES),
+            max_decompressed_message_bytes: self.size(topic_key::MAX_DECOMPRESSED_MESSAGE_BYTES),
+            timestamp_type: match self.get(topic_key::MESSAGE_TIMESTAMP_TYPE) {
+                "LogAppendTime" => TimestampType::LogAppendTime,
+                _ => TimestampType::CreateTime,
+            },
+            timestamp_before_max_ms: self.get(topic_key::MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
+            timestamp_after_max_ms: self.get(topic_key::MESSAGE_TIMESTAMP_AFTER_MAX_MS),
+            compression,
+            compression_level,
+            may_be_tiered: false,
+            tiering: None,
         }
     }
 }

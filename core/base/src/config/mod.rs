@@ -45,7 +45,7 @@ pub use keys::{
     BrokerKey, GroupKey, Key, PropertyType, TopicKey, broker_key, group_key, topic_key,
 };
 pub use listeners::{Listener, SecurityProtocol, Voter};
-pub use log::{CompressionType, LogConfig, TimestampType};
+pub use log::{LogConfig, TimestampType};
 pub use roles::Roles;
 pub use security::Channel;
 pub use table::{ConfigError, Double, Value};

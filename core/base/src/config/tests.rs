@@ -163,7 +163,7 @@ fn a_topic_resolves_topic_over_broker_over_default() {
             .collect();
         LogConfig::resolve(&config, &topic)
     };
-    assert_eq!(resolve(&[], &[]), LogConfig::defaults());
+    assert_eq!(resolve(&[], &[]), LogConfig::default());
     type Properties<'a> = &'a [(&'a str, &'a str)];
     let cases: &[(Properties, Properties, i64)] = &[
         (&[], &[], 604_800_000),
@@ -196,11 +196,7 @@ fn a_topic_resolves_topic_over_broker_over_default() {
         ],
     );
     assert_eq!(
-        (
-            compacted.compact,
-            compacted.delete,
-            compacted.max_segment_ms()
-        ),
+        (compacted.compact, compacted.delete, compacted.segment_ms),
         (true, false, 10)
     );
 }

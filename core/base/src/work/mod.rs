@@ -25,6 +25,7 @@ use trialog_wire::Parts;
 use trialog_wire::batch::{BatchHeader, Compression};
 use trialog_wire::ids::{Offset, ProducerId};
 
+use crate::config::log::{BATCH_MAX, LogConfig, TimestampType};
 use crate::time::WallMs;
 pub use messages::{Message, each as each_message};
 pub use prepare::{PreparedProduce, Received, RecordsSummary, SHARED_BODY_BYTES_MIN, needs_copy};
@@ -141,16 +142,6 @@ pub enum TimestampTarget {
     Max,
 }
 
-/// `message.timestamp.type`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum TimestampType {
-    /// The producer's.
-    #[default]
-    CreateTime,
-    /// The broker's.
-    LogAppendTime,
-}
-
 /// The topic properties and the time that [`Job::Validate`] checks a batch against.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidateRules {
@@ -182,24 +173,29 @@ pub struct ValidateRules {
 /// The default limit on per-record errors. An ordinary batch has fewer records.
 pub const RECORD_ERRORS_MAX: usize = 10_000;
 
-/// The default and maximum of `max.decompressed.message.bytes`: the longest array in a JVM.
-pub const DECOMPRESSED_RECORD_BYTES_MAX: u32 = 2_147_483_639;
+impl LogConfig {
+    /// The validation rules for a client's batch at time `now`.
+    #[must_use]
+    pub fn rules(&self, now: WallMs) -> ValidateRules {
+        ValidateRules {
+            compacted: self.compact,
+            timestamp_type: self.timestamp_type,
+            timestamp_before_max_ms: self.timestamp_before_max_ms,
+            timestamp_after_max_ms: self.timestamp_after_max_ms,
+            compression: self.compression,
+            compression_level: self.compression_level,
+            max_message_bytes: self.max_message_bytes.min(BATCH_MAX).cast_signed(),
+            max_decompressed_message_bytes: self.max_decompressed_message_bytes,
+            record_errors_max: RECORD_ERRORS_MAX,
+            detach: false,
+            now,
+        }
+    }
+}
 
 impl Default for ValidateRules {
     fn default() -> ValidateRules {
-        ValidateRules {
-            compacted: false,
-            timestamp_type: TimestampType::CreateTime,
-            timestamp_before_max_ms: i64::MAX,
-            timestamp_after_max_ms: 3_600_000,
-            compression: None,
-            compression_level: 0,
-            max_message_bytes: 1_048_588,
-            max_decompressed_message_bytes: DECOMPRESSED_RECORD_BYTES_MAX,
-            record_errors_max: RECORD_ERRORS_MAX,
-            detach: false,
-            now: WallMs(0),
-        }
+        LogConfig::default().rules(WallMs(0))
     }
 }
 

@@ -18,7 +18,7 @@ fn a_batch_that_recovery_would_call_corrupt_is_rejected() {
     let mut world = World::new(1, small());
     world.start();
     let config = LogConfig {
-        max_message_bytes: i32::MAX,
+        max_message_bytes: u32::MAX,
         ..LogConfig::default()
     };
     let rules = config.rules(world.now.wall);

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trialog_base::config::{Config, LogConfig};
+use trialog_base::config::{Config, topic_key};
 use trialog_base::event::{ClusterEvent, Event, Level};
 use trialog_base::io::Cx;
 use trialog_base::mutate;
@@ -222,9 +222,8 @@ impl TruncationGuard {
         let overrides = image.config(&Resource::topic(partition.topic.clone()));
         let is_permitted = unclean
             .is_some_and(|epoch| epoch > store.epoch_at(log, last.max(view.log_start)))
-            || view.config.flush_ms.is_some()
-            || view.config.flush_messages.is_some()
-            || LogConfig::resolve(config, overrides).unclean_leader_election_enable;
+            || view.config.has_relaxed_flush()
+            || config.topic_value(topic_key::UNCLEAN_LEADER_ELECTION_ENABLE, overrides);
         !is_permitted
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::config::{Config, LogConfig};
+use trialog_base::config::{Config, LogConfig, topic_key};
 use trialog_extension::balance::Reason;
 use trialog_log::LogStore;
 use trialog_metadata::features::REPLICA_EPOCHS_FROM;
@@ -94,8 +94,7 @@ fn may_count_as_dead(image: &Image, node: NodeId) -> bool {
 /// The empty log must not be elected: neither by an automatic unclean election, nor after a delayed ISR expansion from before a restart.
 pub(super) fn replaces_logs_of(config: &Config, image: &Image, topic: &Topic) -> bool {
     let overrides = image.config(&Resource::topic(topic.name.clone()));
-    let properties = LogConfig::resolve(config, overrides);
-    properties.compact
-        && !properties.unclean_leader_election_enable
+    LogConfig::resolve(config, overrides).compact
+        && !config.topic_value(topic_key::UNCLEAN_LEADER_ELECTION_ENABLE, overrides)
         && image.metadata_version() >= REPLICA_EPOCHS_FROM
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_base::collect::set_of;
-use trialog_base::config::LogConfig;
+use trialog_base::config::{LogConfig, topic_key};
 use trialog_base::work::ValidBatch;
 use trialog_metadata::Resource;
 use trialog_sim_base::clock::SECOND;
@@ -266,9 +266,10 @@ impl Logs {
         {
             self.ids.insert(topic.name.to_string(), topic.id);
             let resource = Resource::topic(topic.name.clone());
-            let config = LogConfig::resolve(view.config(), image.config(&resource));
-            let is_relaxed = !config.syncs_each_record()
-                && (config.flush_messages < i64::MAX || config.flush_ms < i64::MAX);
+            let (config, overrides) = (view.config(), image.config(&resource));
+            let is_relaxed = LogConfig::resolve(config, overrides).has_relaxed_flush();
+            let is_unclean =
+                config.topic_value(topic_key::UNCLEAN_LEADER_ELECTION_ENABLE, overrides);
             for &index in topic.partitions.keys() {
                 let log = self
                     .logs
@@ -286,7 +287,7 @@ impl Logs {
                             .unwrap_or_default(),
                         ..Log::default()
                     });
-                log.had_unclean_elections |= config.unclean_leader_election_enable;
+                log.had_unclean_elections |= is_unclean;
                 log.had_relaxed_flush |= is_relaxed;
             }
         }

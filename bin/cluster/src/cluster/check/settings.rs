@@ -372,7 +372,7 @@ fn changes_in_behaviour(config: &Config) -> Vec<(String, &'static str)> {
 }
 
 fn relaxes_fsync(config: &Config, topic: &Properties) -> bool {
-    trialog_log::LogConfig::from(&LogConfig::resolve(config, topic)).has_relaxed_flush()
+    LogConfig::resolve(config, topic).has_relaxed_flush()
 }
 
 /// Kafka applies a stored trust store or key store, and Trialog the one in `server.properties`, which may be older.

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use trialog_base::config::LogConfig;
+use trialog_base::config::{LogConfig, topic_key};
 use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
@@ -57,7 +57,9 @@ impl Witnesses {
         let mut isr = state.isr.clone();
         let required = if stray.kind == StrayKind::Repairing {
             isr.retain(|id| *id != logs.config.node_id());
-            properties(logs, &topic.name).min_insync_replicas as usize
+            let overrides = logs.image.config(&Resource::topic(topic.name.clone()));
+            logs.config
+                .topic_value(topic_key::MIN_INSYNC_REPLICAS, overrides) as usize
         } else {
             state
                 .replicas
@@ -82,7 +84,8 @@ impl Witnesses {
     /// The witnesses may also lack records because a last replica has lost segments. So their log
     /// start excuses only what the topic's retention explains.
     pub fn rules(&self, cx: &Cx, logs: &LocalLogs) -> Rules {
-        let properties = properties(logs, &self.topic);
+        let overrides = logs.image.config(&Resource::topic(self.topic.clone()));
+        let properties = LogConfig::resolve(logs.config, overrides);
         let compaction = match self.brokers.len() {
             _ if !properties.compact => Compaction::Off,
             1 => Compaction::OneWitness,
@@ -173,11 +176,4 @@ impl Witnesses {
             ..Default::default()
         }
     }
-}
-
-fn properties(logs: &LocalLogs, topic: &Str) -> LogConfig {
-    LogConfig::resolve(
-        logs.config,
-        logs.image.config(&Resource::topic(topic.clone())),
-    )
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use trialog_base::config::limits::Limit;
-use trialog_base::config::{CompressionType, LogConfig, TimestampType};
+use trialog_base::config::{LogConfig, TimestampType};
 use trialog_sim_base::records;
 use trialog_wire::wire::ProduceRequest;
 use trialog_wire::wire::batch::{BatchHeader, Compression, HEADER_LEN};
@@ -65,8 +65,8 @@ pub(super) fn has_invalid_timestamp(case: &Case<'_>) -> bool {
         stamped.flat_map(|record| walls.map(|wall| wall.saturating_sub(record.timestamp))),
     );
     case.configs().any(|config| {
-        let valid = -config.message_timestamp_after_max_ms..=config.message_timestamp_before_max_ms;
-        match config.message_timestamp_type {
+        let valid = -config.timestamp_after_max_ms..=config.timestamp_before_max_ms;
+        match config.timestamp_type {
             TimestampType::CreateTime => ages.iter().any(|age| !valid.contains(age)),
             TimestampType::LogAppendTime => header.is_log_append_time(),
         }
@@ -98,7 +98,7 @@ pub(super) fn has_producer_limit(case: &Case<'_>) -> bool {
 fn exceeds(case: &Case<'_>, limit: fn(&LogConfig) -> u32) -> bool {
     let sent = batch(case).map_or(0, |(_, bytes)| bytes.len());
     case.configs().any(|config| {
-        let stored = if config.compression_type == CompressionType::Producer {
+        let stored = if config.compression.is_none() {
             sent
         } else {
             2 * uncompressed_size(case).unwrap_or(0)

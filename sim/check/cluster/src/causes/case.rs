@@ -1,8 +1,8 @@
 //! One rejection with the evidence that causes read, and that evidence as text.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::config::LogConfig;
+use trialog_base::config::{Config, LogConfig, topic_key};
 use trialog_core::node::Node;
 use trialog_metadata::{Image, Partition, Resource};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
@@ -130,11 +130,26 @@ impl<'a> Case<'a> {
 
     /// The properties of the rejected partition's topic.
     pub fn configs(&self) -> impl Iterator<Item = LogConfig> {
+        self.resolve(LogConfig::resolve)
+    }
+
+    /// The highest `min.insync.replicas` that its topic has had.
+    pub fn min_isr(&self) -> Option<usize> {
+        self.resolve(|config, topic| {
+            config.topic_value(topic_key::MIN_INSYNC_REPLICAS, topic) as usize
+        })
+        .max()
+    }
+
+    fn resolve<T>(
+        &self,
+        read: fn(&Config, &BTreeMap<String, String>) -> T,
+    ) -> impl Iterator<Item = T> {
         let target = self.target;
         let metadata = self.process.history.metadata.since(self.pending.since);
         metadata.filter_map(move |(image, config)| {
             let topic = Resource::topic(target?.topic(image)?.name.clone());
-            Some(LogConfig::resolve(config, image.config(&topic)))
+            Some(read(config, image.config(&topic)))
         })
     }
 
@@ -218,10 +233,7 @@ impl<'a> Case<'a> {
                 target.id
             )),
             states.join(", then "),
-            self.configs()
-                .map(|config| config.min_insync_replicas)
-                .max()
-                .unwrap_or(0),
+            self.min_isr().unwrap_or(0),
             log.as_deref().unwrap_or("none"),
         )
     }

@@ -118,11 +118,7 @@ pub(super) fn lacks_replicas(case: &Case<'_>) -> bool {
     if case.is(|request: ProduceRequest| request.acks != -1) && !imports::is_import(case) {
         return false;
     }
-    let min_isr = case
-        .configs()
-        .map(|config| config.min_insync_replicas as usize)
-        .max()
-        .unwrap_or(1);
+    let min_isr = case.min_isr().unwrap_or(1);
     case.states()
         .any(|state| state.isr.len() < min_isr.min(state.replicas.len()))
 }
