@@ -3,7 +3,7 @@
 # installed only as root. Everything else goes into .cache.
 
 declare -A missing=()
-for tool in go nextest site; do PATH=$PATH:$PWD/.cache/$tool/bin; done
+for tool in deny go nextest site; do PATH=$PATH:$PWD/.cache/$tool/bin; done
 
 # Prints a line for each need of each integration test: the test's name, and the tool.
 declared_needs() {
@@ -66,6 +66,7 @@ install_python() {
 }
 
 # Debian has no package of these, or one that is too old.
+install_deny() { command -v cargo-deny || conda deny cargo-deny cargo-deny; }
 install_go() { command -v go || conda go go 'go-nocgo>=1.27'; }
 install_helm() { command -v helm || conda helm helm kubernetes-helm; }
 install_seaweedfs() { command -v weed || conda seaweedfs weed seaweedfs; }

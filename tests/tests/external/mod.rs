@@ -37,6 +37,13 @@ fn format() {
     check("cargo fmt --all --check");
 }
 
+/// The licences and the bans of `.deny.toml`.
+#[test]
+#[ignore = "needs deny"]
+fn dependencies() {
+    check("cargo deny --locked check licenses bans sources");
+}
+
 /// Apache Kafka's integration tests: one of each class, or all under `tests/run upstream`.
 #[test]
 #[ignore = "needs upstream"]
