@@ -114,16 +114,15 @@ fn every_block_of_the_readme_has_a_test() {
     assert_eq!(
         starts,
         [
-            "cargo run --no-default-features -- dev",
+            "cargo run -- dev",
             "trialog topic create greetings --partitions 4",
+            "producer='while seq 100; do sleep 0.1; done | kcat -P -b {bootstrap} -t orders'",
+            "trialog sim run --nodes 3 --duration 6s --seed 1",
+            "trialog sim replay 1 --mutant AckBeforeSync",
+            "trialog dev kill 2",
             "tests/run",
             // The release workflow runs this one.
             "cargo install --locked --path bin",
-            "producer='while seq 100; do sleep 0.1; done | kcat -P -b {bootstrap} -t orders'",
-            "trialog sim run --nodes 3 --seeds 1..5",
-            "trialog sim replay 1 --mutant AckBeforeSync",
-            "trialog dev -n 3",
-            "trialog dev kill 2",
         ]
     );
 }
@@ -331,7 +330,7 @@ fn the_secured_cluster_of_the_manual_works() {
 #[test]
 fn the_quick_start_works() {
     let home = installed();
-    let dev = block(README, "cargo run").replace("cargo run --no-default-features --", "trialog");
+    let dev = block(README, "cargo run").replace("cargo run --", "trialog");
     let (node, mut out) = Node::begin(home.path(), dev.trim_end());
     let mut line = String::new();
     out.read_line(&mut line).expect("text");
@@ -361,7 +360,7 @@ fn the_quick_start_works() {
 #[test]
 fn a_node_of_a_cluster_is_killed_and_comes_back() {
     let home = installed();
-    let (cluster, mut out) = Node::begin(home.path(), block(README, "trialog dev -n").trim_end());
+    let (cluster, mut out) = Node::begin(home.path(), "trialog dev -n 3");
     let mut line = String::new();
     out.read_line(&mut line).expect("text");
     assert_eq!(line.matches("127.0.0.1:").count(), 3, "{line}");
@@ -385,10 +384,7 @@ fn a_node_of_a_cluster_is_killed_and_comes_back() {
 fn seeds_pass_and_a_mutant_fails() {
     let home = installed();
     let out = run(home.path(), &block(README, "trialog sim run"));
-    assert!(
-        out.contains("5 seeds: 5 passed, 0 violated, 0 inconclusive"),
-        "{out}"
-    );
+    assert!(out.contains("seed 1: passed"), "{out}");
     let replay = block(README, "trialog sim replay");
     let (status, out, err) = finish(&mut shell(home.path(), &replay), TIMEOUT);
     assert_eq!(status.code(), Some(1), "{err}");
