@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::AuditEvent;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -167,6 +169,13 @@ impl<M: Machine> Coordinator<M> {
             });
             if let Some(held) = shard.held.pop_front() {
                 cx.out.mark(Mark::CoordinatorWriteTimedOut);
+                decision!(
+                    cx.out,
+                    Subject::partition(self.topic, index),
+                    "times out the responses of a coordinator",
+                    "their records are not committed by the deadline",
+                    responses = held.replies.len()
+                );
                 let replies = held.replies.into_iter();
                 self.responses
                     .extend(replies.map(|(waiter, response)| (waiter, M::time_out(response))));

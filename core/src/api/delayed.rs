@@ -11,6 +11,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_base::trigger::Trigger;
@@ -299,6 +301,9 @@ impl DelayedOperations {
         {
             let waiting = self.operations.remove(&id);
             let waiting = waiting.expect("a deadline has an operation");
+            if cx.out.decisions.is_enabled() {
+                (waiting.operation).for_each_key(&mut |key| report_timeout(cx, env, key));
+            }
             self.release(cx, env.logs.partitions, id, waiting)
                 .expire(cx, env, self);
         }
@@ -367,5 +372,35 @@ impl DelayedOperations {
         let operation = waiting.operation;
         operation.for_each_key(&mut |key| self.unwatch(partitions, key, id));
         operation
+    }
+}
+
+/// Reports that a request's deadline has passed before a partition has reached the offset of `key`.
+#[cold]
+fn report_timeout(cx: &mut Cx, env: &Env, key: Key) {
+    let Key::Partition(log, watch) = key else {
+        return;
+    };
+    let (reason, awaited) = match watch {
+        Watch::Written(end) => ("its records are not written", end),
+        Watch::Acknowledged(end) => ("its records are not synced", end),
+        Watch::Committed(end) => ("its records are not committed", end),
+        Watch::Deleted(start) => ("it still waits for the log start of a replica", start),
+        // A fetch reports its own timeout.
+        Watch::Writes | Watch::Commits => return,
+    };
+    if let Some((partition, view)) = env.logs.partitions.of(log).zip(env.logs.store.view(log)) {
+        decision!(
+            cx.out,
+            Subject::partition(&partition.topic, partition.index),
+            "reaches the deadline of a request",
+            reason,
+            awaited,
+            log_start = view.log_start,
+            high_watermark = partition.high_watermark(),
+            synced = partition.acknowledged(),
+            end = view.end,
+            isr = partition.assignment().isr
+        );
     }
 }

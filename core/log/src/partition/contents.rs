@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::{Range, RangeBounds};
 
 use bytes::Bytes;
+use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::Level;
 use trialog_base::io::{Cx, Name};
@@ -295,6 +296,13 @@ impl Contents {
         tail_end: Offset,
     ) {
         mutate!(cx.mutants, Mutant::ServeCachedCorruptBatch => return);
+        decision!(
+            cx.out,
+            self.identity.subject(),
+            "drops cached blocks",
+            "the next read must verify the disk",
+            below = tail_end
+        );
         io.blocks.remove_blocks(self.id(), bases);
         let end = tail_end.min(self.offsets.evictable_end());
         while self.tail.exceeds(0, end) {

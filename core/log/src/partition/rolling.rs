@@ -1,6 +1,7 @@
 //! Ends the active segment: rolls and seals it, or closes it for a clean shutdown.
 
 use bytes::Bytes;
+use trialog_base::decision;
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
@@ -21,6 +22,14 @@ pub fn roll_in_memory(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     let base = data.offsets.end;
     finish_active_index(data, cx.mutants);
     cx.out.mark(Mark::SegmentRolled);
+    decision!(
+        cx.out,
+        data.identity.subject(),
+        "rolls its segment",
+        "the active one has reached a limit",
+        base,
+        synced = data.offsets.synced
+    );
     data.segments.push(Segment::new(base, cx.now.wall));
     data.pending_rolls.push_back(PendingRoll {
         base,

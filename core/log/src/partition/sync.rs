@@ -1,5 +1,6 @@
 //! Decides when a log joins a sync round, and how far that round syncs it.
 
+use trialog_base::decision;
 use trialog_base::io::Cx;
 use trialog_base::mutant::Mutants;
 use trialog_base::mutate;
@@ -63,7 +64,7 @@ impl SyncState {
     }
 
     /// Queues the log for a round, or sets its flush timer. `urgent` overrides relaxed flushing.
-    pub fn schedule(&mut self, cx: &Cx<'_>, io: &mut Io, data: &Contents, urgent: bool) {
+    pub fn schedule(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents, urgent: bool) {
         let (dir, offsets) = (data.folder().dir, &data.offsets);
         let end = offsets.filled;
         if end <= offsets.synced {
@@ -81,6 +82,13 @@ impl SyncState {
             self.relaxed_bytes = 0;
             io.volumes[dir].queue_sync(data.id(), Lane::Writeback);
         } else if let (Some(delay_ms), None) = (data.config.flush_ms, self.flush_at) {
+            decision!(
+                cx.out,
+                data.identity.records(offsets.synced..end),
+                "sets its flush timer",
+                "it has unsynced records and no timer",
+                flush_ms = delay_ms
+            );
             self.flush_at = Some(io.schedule.after(cx, delay_ms, Timer::Flush(data.id())));
         }
     }

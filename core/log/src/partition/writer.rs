@@ -175,6 +175,20 @@ impl Writer {
                 .producers
                 .check(header, append.batch.marker, origin, cx.mutants),
         };
+        if cx.out.decisions.is_enabled()
+            && matches!(checked, Ok(None))
+            && !data.producers.knows(producer)
+        {
+            decision!(
+                cx.out,
+                data.identity.records(base..base.plus(count)),
+                "accepts a batch of an unknown producer",
+                "its producer state has no sequence to compare",
+                producer,
+                epoch = header.producer_epoch,
+                sequence
+            );
+        }
         if !matches!(checked, Ok(None)) {
             decision!(
                 cx.out,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use trialog_base::config::loans::Share;
+use trialog_base::decision;
 use trialog_base::event::Level;
 use trialog_base::io::{Component, Cx, Name};
 use trialog_base::mutant::Mutants;
@@ -426,7 +427,23 @@ impl LogStore {
         if self.is_remote(id, read.from) {
             read.from = self.remote.skip_gaps(id, read.from, read.below);
             if self.is_remote(id, read.from) {
-                return Ok(ReadOutcome::Ready(self.remote.read(cx, id, read)));
+                let records = self.remote.read(cx, id, read);
+                if let Some(log) = self.logs.get(id) {
+                    decision!(
+                        cx.out,
+                        log.identity().records(read.from..records.next),
+                        "reads the remote tier",
+                        if records.parts.is_empty() {
+                            "its cache has no block of them yet"
+                        } else {
+                            "its cache has their block"
+                        },
+                        from = read.from,
+                        bound = read.below,
+                        local_start = log.offsets().start
+                    );
+                }
+                return Ok(ReadOutcome::Ready(records));
             }
         }
         self.with_log(cx, id, |log, cx, io| log.read(cx, io, read))

@@ -127,6 +127,21 @@ impl Leaders {
             partition
                 .window
                 .acquire(cx, &partition.settings, member, demand, candidates);
+        for range in &acquired {
+            decision!(
+                cx.out,
+                Subject::Group(key.group.clone()),
+                "locks records for a member",
+                "they are available",
+                partition = partition.log_name(),
+                from = range.first_offset,
+                below = range.last_offset + 1,
+                member,
+                delivery_count = range.delivery_count,
+                start = partition.window.start(),
+                read_below = sent.last().map(|batch| batch.offsets.end)
+            );
+        }
         let records = buffer.records(sent, &acquired);
         self.resources.mark_changed(cx, partition.id);
         Ok((records, acquired))

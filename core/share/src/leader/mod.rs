@@ -16,6 +16,8 @@ mod storing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::{Component, Cx, Token};
 use trialog_base::pending::Pending;
 use trialog_base::time::Instant;
@@ -426,6 +428,16 @@ impl SharePartition {
     /// True if the share partition is idle.
     fn on_timer(&mut self, cx: &mut Cx) -> bool {
         let now = cx.now.mono;
+        if self.window.next_expiry().is_some_and(|at| at <= now) {
+            decision!(
+                cx.out,
+                Subject::Group(self.key.group.clone()),
+                "releases locked records",
+                "their lock has expired",
+                partition = self.log_name(),
+                start = self.window.start()
+            );
+        }
         self.window.expire(cx, &self.settings);
         self.storing.retry_at.take_if(|at| *at <= now);
         if self.dead_letters.retry_at().is_some_and(|at| at <= now) {

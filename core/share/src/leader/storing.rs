@@ -6,6 +6,8 @@
 use std::time::Duration;
 
 use trialog_base::config::offset_reset::OffsetReset;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::event::{Event, ShareEvent};
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
@@ -133,6 +135,12 @@ impl SharePartition {
                 Operation::Read(leader_epoch),
             )
         } else if let Some(change) = self.window.start_write() {
+            self.report_state(
+                cx,
+                "writes its share state",
+                "records have changed",
+                &change,
+            );
             (
                 Call::Write(change.start),
                 Operation::Write(State {
@@ -182,12 +190,33 @@ impl SharePartition {
                 if state.start < 0 {
                     storing.stage = Stage::Resolving;
                 } else {
+                    self.report_state(cx, "loads its share state", "it has begun to lead", &state);
                     self.window = Window::restored(cx, &self.settings, state);
                     self.activate(cx);
                 }
             }
         }
         true
+    }
+
+    fn report_state(&self, cx: &mut Cx, action: &'static str, reason: &'static str, state: &State) {
+        decision!(
+            cx.out,
+            Subject::Group(self.key.group.clone()),
+            action,
+            reason,
+            partition = self.log_name(),
+            start = state.start,
+            ranges = Vec::from_iter(state.ranges.iter().map(|range| {
+                let (first, last, count) = (range.first, range.end - 1, range.count);
+                format!(
+                    "{first}-{last} in state {} after {count} deliveries",
+                    range.state
+                )
+            })),
+            state_epoch = self.storing.state_epoch,
+            leader_epoch = self.leader_epoch
+        );
     }
 
     fn on_state_error(&mut self, cx: &mut Cx, error: ErrorCode) {

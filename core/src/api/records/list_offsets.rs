@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::work::TimestampTarget;
@@ -312,6 +314,19 @@ fn list_offset(
     } else {
         ErrorCode::LEADER_NOT_AVAILABLE
     };
+    decision!(
+        cx.out,
+        Subject::partition(topic, index),
+        "lists an offset",
+        "the reader may see the records below its bound",
+        error,
+        timestamp,
+        bound = readable,
+        high_watermark = committed,
+        log_start = view.log_start,
+        end,
+        epoch_start = partition.epoch_start()
+    );
     let leader_epoch = partition.assignment().leader_epoch;
     let at = |offset: Offset, epoch: Option<LeaderEpoch>| {
         let record = FoundTimestamp {

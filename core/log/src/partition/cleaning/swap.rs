@@ -12,6 +12,7 @@
 //! 3. The other segments of the group are removed.
 //! 4. The `.swap` indexes get their final names, and the new segment its length marker.
 
+use trialog_base::decision;
 use trialog_base::invariant;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
@@ -139,6 +140,12 @@ fn replace_in_memory(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, output: 
     }
     mutate!(cx.mutants, Mutant::KeepCacheAfterSwap => return bytes);
     // The new segment has the same base offset, by which the cache knows blocks and indexes.
+    decision!(
+        cx.out,
+        data.identity.records(offsets.clone()),
+        "drops cached blocks",
+        "the cleaner has replaced their segments"
+    );
     io.blocks.invalidate(data.id(), offsets);
     bytes
 }

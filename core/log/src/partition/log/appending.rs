@@ -171,6 +171,12 @@ impl Log {
     }
 
     pub fn on_flush_timer(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
+        decision!(
+            cx.out,
+            (self.data.identity).records(self.data.offsets.synced..self.data.offsets.filled),
+            "flushes its log",
+            "its flush timer has expired"
+        );
         self.sync.on_flush_timer(cx.mutants);
         self.flush(io);
     }

@@ -203,6 +203,14 @@ impl Log {
             if io.blocks.block_of(self.data.id(), target.offset())
                 .is_some_and(|block| block.segment < target.offset())
             => let first_dropped = target.offset());
+        decision!(
+            cx.out,
+            self.data.identity.subject(),
+            "drops cached blocks",
+            "it truncates its log",
+            first_segment = first_dropped,
+            truncated_segment = base
+        );
         self.drop_cached_from(io, first_dropped);
         self.data.epochs.resume_writes();
         self.sync.reset();

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use trialog_base::decision;
 use trialog_base::io::{Component, Cx};
 use trialog_base::mutate;
 use trialog_wire::ids::{FileId, Offset};
@@ -60,6 +61,12 @@ impl Log {
             }
             self.check_no_hole(cx, io, read.from)?;
             if let Some(records) = data.tail.read(read) {
+                self.report_read(
+                    cx,
+                    read,
+                    &records,
+                    "they are among its newest batches in memory",
+                );
                 return Ok(ReadOutcome::Ready(records));
             }
             if read.max_bytes > 0 {
@@ -69,6 +76,7 @@ impl Log {
             if let Some(records) = (io.blocks.read_segments(cx.mutants, data.id(), read))
                 .or_else(|| data.tail.read(read))
             {
+                self.report_read(cx, read, &records, "its block cache has them");
                 if let Some(next) = read.after(&records) {
                     self.read_ahead(cx, io, next);
                 }
@@ -108,6 +116,26 @@ impl Log {
             Goal::Records(read),
             segment,
         )))
+    }
+
+    /// Reports a read from memory, unless it has returned nothing.
+    #[inline]
+    fn report_read(&self, cx: &mut Cx<'_>, read: Read, records: &Records, reason: &'static str) {
+        if cx.out.decisions.is_enabled() && !records.parts.is_empty() {
+            let offsets = &self.data.offsets;
+            decision!(
+                cx.out,
+                self.data.identity.records(records.first..records.next),
+                "reads records",
+                reason,
+                from = read.from,
+                bound = read.below,
+                log_start = offsets.start,
+                high_watermark = offsets.high_watermark,
+                synced = offsets.synced,
+                end = offsets.end
+            );
+        }
     }
 
     pub fn has_blocked_reads(&self, io: &Io) -> bool {

@@ -223,7 +223,9 @@ impl Cursor {
             self.segment = unknown.base;
             return self.load_index(cx, io, data);
         }
-        self.segment = match search.choose_segment(data) {
+        let chosen = search.choose_segment(data);
+        search.report(cx, data, &chosen);
+        self.segment = match chosen {
             Ok(Some(segment)) => segment,
             Ok(None) => return Status::Found(None),
             Err(error) => return Status::Failed(error),
@@ -571,6 +573,7 @@ impl Cursor {
                 scrub.next_offset = last.header.next_offset();
                 return Status::Scrubbed((scrub.position <= scrub.size).then_some(scrub));
             }
+            self.goal.report_cached(cx, data, self.segment, scanned);
             self.cache_block(io, data, &block, consumed, scanned);
             if let Goal::Records(read) = &mut self.goal {
                 *read = io.blocks.skip_empty(data.id(), *read);

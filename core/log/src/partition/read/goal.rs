@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use trialog_base::io::DiskPriority;
+use trialog_base::decision;
+use trialog_base::io::{Cx, DiskPriority};
 use trialog_base::work::{Scanned, ScannedBatch};
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
@@ -54,6 +55,27 @@ impl Goal {
             Goal::Records(read) => Some(read.from),
             Goal::Scrub(scrub) => Some(scrub.next_offset),
             Goal::Timestamp(_) | Goal::MaxTimestamp | Goal::Rebuild(_) => None,
+        }
+    }
+
+    /// Reports that the cursor keeps a block of `segment` in the cache.
+    pub(super) fn report_cached(
+        &self,
+        cx: &mut Cx<'_>,
+        data: &Contents,
+        segment: Offset,
+        scanned: &Scanned,
+    ) {
+        if !matches!(self, Goal::Rebuild(_) | Goal::Scrub(_))
+            && let Some((first, last)) = scanned.batches.first().zip(scanned.batches.last())
+        {
+            decision!(
+                cx.out,
+                (data.identity).records(first.header.base_offset..last.header.next_offset()),
+                "caches a block",
+                "it has read the block from disk",
+                segment
+            );
         }
     }
 

@@ -1,5 +1,7 @@
 //! Chooses the segment and the batch in which to look for a timestamp. KIP-33, KIP-734.
 
+use trialog_base::decision;
+use trialog_base::io::Cx;
 use trialog_base::work::TimestampTarget;
 use trialog_wire::ids::{LeaderEpoch, Offset};
 
@@ -65,6 +67,36 @@ impl Search {
             }
         };
         Ok(segment.map(|segment| segment.base))
+    }
+
+    /// Reports the result of [`Search::choose_segment`].
+    pub(super) fn report(
+        &self,
+        cx: &mut Cx<'_>,
+        data: &Contents,
+        chosen: &Result<Option<Offset>, ReadError>,
+    ) {
+        let segment = chosen.as_ref().ok().copied().flatten();
+        decision!(
+            cx.out,
+            data.identity.subject(),
+            "looks up a timestamp",
+            match chosen {
+                Ok(Some(_)) => "this segment is the first whose maximum timestamp reaches it",
+                Ok(None) => "no segment's maximum timestamp reaches it",
+                Err(_) => "the maximum of the committed records is unknown",
+            },
+            timestamp = match self.query.target {
+                TimestampTarget::AtLeast(timestamp) => Some(timestamp),
+                TimestampTarget::Max => None,
+            },
+            segment,
+            segment_max_timestamp =
+                segment.and_then(|base| Some(data.segment(base)?.max?.timestamp)),
+            bound = self.query.below,
+            log_start = data.offsets.start,
+            high_watermark = data.offsets.high_watermark
+        );
     }
 }
 

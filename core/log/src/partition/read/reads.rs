@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use trialog_base::decision;
 use trialog_base::event::Level;
 use trialog_base::io::{Component, Cx, DiskDone, DiskError};
 use trialog_base::mutate;
@@ -250,6 +251,20 @@ impl Reads {
             Status::Records(result) => {
                 let cursor = self.0.get_mut(&id).expect("the read is in progress");
                 let result = result.map(|last| cursor.with_collected(last));
+                if let (Goal::Records(read), Ok(records)) = (&cursor.goal, &result) {
+                    decision!(
+                        cx.out,
+                        data.identity.records(records.first..records.next),
+                        "reads records from disk",
+                        "no cache has them",
+                        from = read.from,
+                        bound = read.below,
+                        bytes = records.parts.len(),
+                        segment = cursor.segment,
+                        log_start = data.offsets.start,
+                        high_watermark = data.offsets.high_watermark
+                    );
+                }
                 let next = match (&cursor.goal, &result) {
                     (Goal::Records(read), Ok(records)) => read.after(records),
                     _ => None,

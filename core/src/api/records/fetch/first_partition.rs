@@ -16,6 +16,8 @@
 //! neither does Kafka's `DelayedRemoteFetch`. Brokers accept an empty partition, as they must from
 //! a throttled leader.
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_partition::LocalLogs;
@@ -85,6 +87,14 @@ impl Fetches {
     /// Responds without any partition. They stay due in their session.
     pub(super) fn withhold(&mut self, cx: &mut Cx, conns: &mut Connections, fetch: &PendingFetch) {
         cx.out.mark(Mark::FetchWithheld);
+        decision!(
+            cx.out,
+            Subject::Connection(fetch.ctx.conn),
+            "responds without partitions",
+            "the first batch still waits for memory or a download",
+            budget = fetch.memory.budget.name(),
+            waited_ms = cx.now.mono.since(fetch.ctx.received_at)
+        );
         self.sessions.restore_due(fetch.session, fetch.keys());
         let response = response::throttled(fetch.session.session(), THROTTLE_MS);
         conns.respond(cx, &fetch.ctx, &response);

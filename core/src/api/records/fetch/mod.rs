@@ -6,6 +6,7 @@
 //! fetch whose wait ends without records.
 
 mod allowance;
+mod decisions;
 mod first_partition;
 mod operation;
 mod permission;
@@ -23,6 +24,8 @@ use std::collections::BTreeMap;
 use trialog_base::acl::{AclCache, Operation};
 use trialog_base::config::Config;
 use trialog_base::config::memory::Budget;
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::{Cx, Wake};
 use trialog_base::mutate;
 use trialog_base::time::Instant;
@@ -125,13 +128,32 @@ impl Fetches {
         let (session, positions) = match self.sessions.open(cx.now.mono, session, cx.mutants) {
             Ok(opened) => opened,
             Err(error) => {
+                decision!(
+                    cx.out,
+                    Subject::Connection(ctx.conn),
+                    "rejects a fetch session",
+                    "its cache has no such session in that epoch",
+                    error,
+                    session = request.session_id,
+                    session_epoch = request.session_epoch,
+                    cached_partitions = self.sessions.partitions_of(request.session_id).0
+                );
                 conns.respond(cx, &ctx, &response::failed(error, NO_SESSION));
                 return None;
             }
         };
+        decisions::report_skipped(cx, logs, (&ctx, request), session, &positions);
         let quota_bytes = match conns.fetch_allowance(cx.now.mono, &ctx) {
             FetchAllowance::Bytes(bytes) => bytes,
             FetchAllowance::Throttled(millis) => {
+                decision!(
+                    cx.out,
+                    Subject::Connection(ctx.conn),
+                    "throttles a fetch",
+                    "its client's quota is spent",
+                    throttle_ms = millis,
+                    due_partitions = positions.len()
+                );
                 conns.respond(cx, &ctx, &response::throttled(session.session(), millis));
                 mutate!(cx.mutants, Mutant::ForgetThrottledPartitions => return None);
                 // The session has advanced, and its client learns nothing, so the partitions stay due.
@@ -248,6 +270,12 @@ impl Fetches {
         }
     }
 
+    /// How many partitions of the session of `fetch` have changed, and wait for the next fetch.
+    fn due_partitions(&self, fetch: &PendingFetch) -> usize {
+        let session = fetch.session.session();
+        session.map_or(0, |id| self.sessions.partitions_of(id).1)
+    }
+
     /// True if a follower that serves consumers does not know one of the high watermarks in `fetch`.
     fn owes_high_watermark(&self, fetch: &PendingFetch) -> bool {
         let mut results = fetch.slots.iter().map(|slot| &slot.result);
@@ -285,6 +313,7 @@ impl Fetches {
             Some(Obstacle::Download | Obstacle::Memory) => return self.withhold(cx, conns, &fetch),
             None => {}
         }
+        fetch.report_results(cx, logs);
         self.throttling.settle(cx, logs, &mut fetch);
         self.throttling.forget_request(&fetch);
         self.save_hints(conns, &fetch);

@@ -1,5 +1,7 @@
 //! A Fetch request as a delayed operation. Its phase decides what it watches, and its deadline.
 
+use trialog_base::decision;
+use trialog_base::decision::Subject;
 use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_base::trigger::Trigger;
@@ -56,6 +58,15 @@ impl PendingFetch {
             // The segment has left the disk meanwhile. The second read requests its copy.
             Err(ReadError::Remote) => self.phase.reread(),
             Err(ReadError::LargeBatch(bytes)) => {
+                decision!(
+                    cx.out,
+                    Subject::Connection(self.ctx.conn),
+                    "stops a disk read",
+                    "its next batch exceeds the reserved memory",
+                    offset = slot.result.position.offset,
+                    batch_bytes = bytes,
+                    reserved_bytes = slot.limits.block_bytes
+                );
                 mutate!(cx.mutants, Mutant::OmitLargeBatchOnDisk => return);
                 self.on_large_batch(bytes);
             }
@@ -130,6 +141,13 @@ impl DelayedOperation for PendingFetch {
 
     fn expire(self: Box<Self>, cx: &mut Cx, env: &mut Env, delayed: &mut DelayedOperations) {
         cx.out.mark(Mark::FetchTimedOut);
+        let step = if self.phase.is_polling() {
+            ("times out a long poll", "nothing has woken it")
+        } else {
+            ("times out a fetch", "it has got no memory")
+        };
+        let due = || env.handlers.fetch.due_partitions(&self);
+        self.report(cx, &env.logs, step, due);
         let without_grant = match self.phase {
             FetchPhase::LongPoll(_) => WithoutGrant::Wait,
             FetchPhase::AwaitingMemory { .. } => {

@@ -36,10 +36,10 @@ pub(super) struct Hints {
 /// The memory of one fetch.
 #[derive(Clone, Debug)]
 pub(super) struct FetchMemory {
-    budget: Budget,
+    pub budget: Budget,
     hints: Hints,
     /// The grant of the last read.
-    grant: Option<u64>,
+    pub grant: Option<u64>,
     /// The slot that it began with.
     first_slot: usize,
     /// The slot that got only one batch, because it precedes `first_slot`.

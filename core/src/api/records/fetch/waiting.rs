@@ -50,6 +50,8 @@ impl Fetches {
         }
         self.drop_records(cx, &mut fetch);
         long_poll.readable = fetch.slots.iter().map(|slot| slot.readable).sum();
+        let step = ("begins a long poll", "it counts less than min_bytes");
+        fetch.report(cx, logs, step, || self.due_partitions(&fetch));
         fetch.phase.await_data(long_poll);
         fetch.wait(cx, logs, delayed);
     }
@@ -125,6 +127,8 @@ impl Fetches {
             long_poll.is_satisfied = true;
             self.satisfied.push(fetch.ctx.id);
             cx.wake(Trigger::Fetches);
+            let step = ("wakes a long poll", "a partition has changed");
+            fetch.report(cx, logs, step, || self.due_partitions(fetch));
         }
     }
 
