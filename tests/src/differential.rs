@@ -3,6 +3,9 @@
 //! Owns the pair of connections and the comparison, field by field over the public codec. Each file below holds the cases of one request
 //! family, with its accepted differences and their reasons. Fields that differ between any two brokers (ids, ports, times, throttling, message
 //! texts) are excluded by name. It never decides which of the two is right.
+//!
+//! A new difference goes into `docs/compatibility.md` if a user may have to allow for it, and
+//! otherwise into `differential/known-differences.txt`.
 
 pub mod cluster;
 pub mod configs;
