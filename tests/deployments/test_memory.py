@@ -28,8 +28,8 @@ def test_clients_with_more_in_flight_than_the_limit(
         f"--publish={server}:9092",
         "--env=TRIALOG_LOG=info",
         f"--env=KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://{server}",
-        # As docs/memory.md advises. Buffers that the kernel tunes grow to most of the limit, and
-        # it then drops packets until the node closes the stalled connections.
+        # Buffers that the kernel tunes grow to most of the limit, and it then drops packets until
+        # the node closes the stalled connections.
         "--env=KAFKA_SOCKET_RECEIVE_BUFFER_BYTES=262144",
     ]
     with healthy_container(*options, image, "dev") as container:
