@@ -101,127 +101,244 @@ A *report* is a DescribeConfigs request for one resource and one key, which is n
     page
 }
 
-/// The effect of setting a property.
+/// The section of `docs/properties.md` that lists a property.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Support {
-    Effective,
+enum Section {
+    Trialog,
+    Different,
+    AsInKafka,
     Rejected,
     Ignored,
 }
 
-fn support(property: &Property) -> Support {
-    match documentation(property.name).filter(|_| is_effective(property.name)) {
-        Some(text) if text.starts_with("Must be ") => Support::Rejected,
-        Some(_) => Support::Effective,
-        None => Support::Ignored,
-    }
-}
+const AUTOMATIC: &str = "automatic";
+const UNSET: &str = "unset";
+const INTERNAL_FACTOR: &str = "[up to 3](configuration.md#offsetstopicreplicationfactor)";
+
+/// The properties whose default is not that of their table, which has what DescribeConfigs returns.
+const DEFAULTS: &[(&str, &str)] = &[
+    ("controller.quorum.fetch.snapshot.max.bytes", "8388608"),
+    (
+        "default.replication.factor",
+        "[up to 3](configuration.md#defaultreplicationfactor)",
+    ),
+    ("errors.deadletterqueue.auto.create.topics.enable", UNSET),
+    ("errors.deadletterqueue.topic.name", "dlq.default"),
+    ("flush.messages", UNSET),
+    ("flush.ms", UNSET),
+    ("log.cleaner.dedupe.buffer.size", AUTOMATIC),
+    ("log.dir.failure.timeout.ms", UNSET),
+    ("log.flush.interval.messages", UNSET),
+    ("log.flush.scheduler.interval.ms", UNSET),
+    ("log.initial.task.delay.ms", UNSET),
+    (
+        "min.insync.replicas",
+        "[2](configuration.md#mininsyncreplicas)",
+    ),
+    ("num.io.threads", AUTOMATIC),
+    ("num.network.threads", AUTOMATIC),
+    (
+        "offsets.retention.minutes",
+        "[unset](retention.md#group-offsets)",
+    ),
+    ("offsets.topic.replication.factor", INTERNAL_FACTOR),
+    ("queued.max.request.bytes", AUTOMATIC),
+    ("remote.log.manager.copier.thread.pool.size", AUTOMATIC),
+    ("replica.socket.receive.buffer.bytes", AUTOMATIC),
+    (
+        "rlmm.config.remote.log.metadata.topic.replication.factor",
+        INTERNAL_FACTOR,
+    ),
+    ("sasl.server.max.receive.size", "65536"),
+    (
+        "share.coordinator.state.topic.replication.factor",
+        INTERNAL_FACTOR,
+    ),
+    ("socket.listen.backlog.size", AUTOMATIC),
+    ("socket.receive.buffer.bytes", AUTOMATIC),
+    ("socket.send.buffer.bytes", AUTOMATIC),
+    ("transaction.state.log.replication.factor", INTERNAL_FACTOR),
+    ("trialog.disk.stall.timeout.ms", "3000"),
+    ("trialog.memory.bytes", AUTOMATIC),
+    (
+        "trialog.retention.from.arrival",
+        "[true](retention.md#records)",
+    ),
+];
+
+/// The properties that have Kafka's default, but not quite its effect.
+const DIFFERENT_EFFECT: &[&str] = &[
+    "add.partitions.to.txn.retry.backoff.max.ms",
+    "authorizer.class.name",
+    "config.providers",
+    "early.start.listeners",
+    "group.consumer.assignors",
+    "group.streams.assignors",
+    "listeners",
+    "log.dir",
+    "log.flush.interval.ms",
+    "max.compaction.lag.ms",
+    "max.connections.per.ip.overrides",
+    "min.compaction.lag.ms",
+    "num.replica.fetchers",
+    "offsets.commit.timeout.ms",
+    "offsets.load.buffer.size",
+    "producer.id.expiration.ms",
+    "remote.log.index.file.cache.total.size.bytes",
+    "remote.log.reader.max.pending.tasks",
+    "remote.log.storage.system.enable",
+    "replica.selector.class",
+    "retention.ms",
+    "sasl.enabled.mechanisms",
+    "share.coordinator.load.buffer.size",
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    "ssl.keystore.location",
+    "ssl.truststore.location",
+    "streams.assignor.name",
+    "transaction.state.log.load.buffer.size",
+];
+
+/// Kafka's effective broker properties that [`table::BROKER`] does not list, as `NAME=DEFAULT`. A
+/// test finds any that are missing here.
+const OUTSIDE_THE_TABLE: [&str; 6] = [
+    "allow.everyone.if.no.acl.found=false",
+    "config.providers.NAME.class=",
+    "follower.replication.throttled.rate=",
+    "leader.replication.throttled.rate=",
+    "replica.alter.log.dirs.io.max.bytes.per.second=",
+    "super.users=",
+];
 
 /// The text of `docs/properties.md`.
 pub fn properties() -> String {
-    let mut page = format!(
+    let replaced = DEFAULTS.iter().map(|(name, _)| name);
+    for name in replaced.chain(DIFFERENT_EFFECT) {
+        assert!(is_effective(name), "{name} is no effective property");
+    }
+    let mut trialog = lines(&table::BROKER, Section::Trialog);
+    trialog.extend([
+        format!(
+            "| `{}` | {} | The memory for cached records, at least 1 MiB. The default is limited to an eighth of the machine's memory. |\n",
+            cache::NAME,
+            cache::DEFAULT_BYTES
+        ),
+        "| `trialog.import.TOPIC` | unset | Marks a topic that is being mirrored or restored, and rejects writes. Those commands set and remove it. |\n".to_owned(),
+    ]);
+    trialog.sort_by(|a, b| a.split('`').nth(1).cmp(&b.split('`').nth(1)));
+    let trialog = trialog.concat();
+    let different = by_scope(
+        Section::Different,
+        "| Property | Default | Kafka's, if different | Description |\n|---|---|---|---|\n",
+        "",
+    );
+    let as_in_kafka = by_scope(Section::AsInKafka, "```properties\n", "```\n");
+    let rejected = lines(&table::BROKER, Section::Rejected).concat();
+    let ignored = by_scope(Section::Ignored, "```text\n", "```\n");
+    format!(
         "# Property reference
 
 <!-- Generated by: {UPDATE_COMMAND} -->
 
-The properties of Apache Kafka 4.4.0, with their defaults, and Trialog's own `trialog.*` properties. See [Configuration](configuration.md) for how to set them.
-`listener.name.NAME.` before a TLS, SASL or connection limit property sets it for one listener.
+Trialog accepts the properties of Apache Kafka 4.4.0, and has its own. See [Configuration](configuration.md) for how to set them. `listener.name.NAME.` before a
+TLS, SASL or connection limit property sets it for one listener. An *automatic* default follows the machine.
 
-- **Effective:** Trialog acts on the property.
-- **Rejected:** a value that enables the feature is a configuration error.
-- **Ignored:** the value is validated and stored, but has no effect.
-"
-    );
+## Trialog's own properties
+
+| Property | Default | Description |
+|---|---|---|
+{trialog}
+## Different from Kafka
+
+These have another default, or [another effect](compatibility.md#differences-in-behaviour). The defaults are those of a new cluster.
+{different}
+## As in Kafka
+
+These have Kafka's meaning, and the defaults below.
+{as_in_kafka}
+## Rejected
+
+A value that enables the feature is a configuration error.
+
+| Property | Description |
+|---|---|
+{rejected}
+## Ignored
+
+These are validated and stored, but have no effect.
+{ignored}"
+    )
+}
+
+/// A subsection for each scope that has properties in `section`, between `opening` and `closing`.
+fn by_scope(section: Section, opening: &str, closing: &str) -> String {
     let scopes = [
-        ("broker", &table::BROKER),
-        ("topic", &table::TOPIC),
-        ("group", &table::GROUP),
-        ("client metrics", &table::CLIENT_METRICS),
+        ("Broker", &table::BROKER),
+        ("Topic", &table::TOPIC),
+        ("Group", &table::GROUP),
+        ("Client metrics", &table::CLIENT_METRICS),
     ];
-    let sections = [
-        ("Effective", Support::Effective),
-        ("Rejected", Support::Rejected),
-        ("Ignored", Support::Ignored),
-    ];
-    for (title, section) in sections {
-        for (scope, all) in scopes {
-            let selected: Vec<_> = all.iter().filter(|row| support(row) == section).collect();
-            if selected.is_empty() {
-                continue;
-            }
-            page += &format!("\n## {title} {scope} properties\n\n");
-            if section == Support::Ignored {
-                page.extend(selected.iter().map(|row| format!("- `{}`\n", row.name)));
-            } else {
-                page += "| Property | Default | Description |\n|---|---|---|\n";
-                let mut rows: Vec<String> = selected.into_iter().map(property_row).collect();
-                if (section, scope) == (Support::Effective, "broker") {
-                    rows.extend(rows_outside_the_table());
-                    rows.sort_by(|a, b| a.split('`').nth(1).cmp(&b.split('`').nth(1)));
-                }
-                page.extend(rows);
-            }
+    let mut text = String::new();
+    for (scope, properties) in scopes {
+        let mut lines = lines(properties, section);
+        if (section, scope) == (Section::AsInKafka, "Broker") {
+            lines.extend(OUTSIDE_THE_TABLE.map(|line| format!("{line}\n")));
+            lines.sort_by(|a, b| a.split('=').next().cmp(&b.split('=').next()));
+        }
+        if !lines.is_empty() {
+            text += &format!("\n### {scope}\n\n{opening}{}{closing}", lines.concat());
         }
     }
-    page
+    text
 }
 
-/// The effective broker properties that [`table::BROKER`] does not list. A test finds any that are missing here.
-fn rows_outside_the_table() -> impl Iterator<Item = String> {
-    let cache_bytes = cache::DEFAULT_BYTES.to_string();
-    let rows = [
-        (
-            "allow.everyone.if.no.acl.found",
-            "false",
-            "Whether a resource that no ACL covers is open to everyone.",
-        ),
-        (
-            "config.providers.NAME.class",
-            "unset",
-            "Kafka's FileConfigProvider, DirectoryConfigProvider or EnvVarConfigProvider, for each NAME in config.providers.",
-        ),
-        (
-            "follower.replication.throttled.rate",
-            "unset",
-            "The bytes per second that a broker fetches for its throttled followers. Only a dynamic value takes effect.",
-        ),
-        (
-            "trialog.import.TOPIC",
-            "unset",
-            "Marks a topic that is being mirrored or restored, and rejects writes. Those commands set and remove it, for the entire cluster.",
-        ),
-        (
-            "leader.replication.throttled.rate",
-            "unset",
-            "The bytes per second that a broker sends for its throttled leaders. Only a dynamic value takes effect.",
-        ),
-        (
-            "replica.alter.log.dirs.io.max.bytes.per.second",
-            "unset",
-            "The rate of all moves between a broker's log directories together. Only a dynamic value takes effect.",
-        ),
-        (
-            "super.users",
-            "unset",
-            "The principals that may do everything, separated by semicolons.",
-        ),
-        (
-            cache::NAME,
-            cache_bytes.as_str(),
-            "The memory for cached records, at least 1 MiB. The default is limited to an eighth of the machine's memory.",
-        ),
-    ];
-    rows.map(|(name, default, description)| format!("| `{name}` | {default} | {description} |\n"))
-        .into_iter()
+/// A line for each of the `properties` that belongs in `section`.
+fn lines(properties: &[Property], section: Section) -> Vec<String> {
+    let properties = properties.iter();
+    let selected = properties.filter(|property| section_of(property.name) == section);
+    selected.map(|property| line(property, section)).collect()
 }
 
-fn property_row(property: &Property) -> String {
-    let default = match property.default().map(Value::to_string) {
-        None => "required".to_owned(),
-        Some(text) if text.is_empty() => "unset".to_owned(),
+fn section_of(name: &str) -> Section {
+    if !is_effective(name) {
+        Section::Ignored
+    } else if name.starts_with("trialog.") {
+        Section::Trialog
+    } else if documentation(name).is_some_and(|text| text.starts_with("Must be ")) {
+        Section::Rejected
+    } else if replaced_default(name).is_some() || DIFFERENT_EFFECT.contains(&name) {
+        Section::Different
+    } else {
+        Section::AsInKafka
+    }
+}
+
+fn replaced_default(name: &str) -> Option<&'static str> {
+    let found = DEFAULTS.iter().find(|(property, _)| *property == name);
+    found.map(|(_, default)| *default)
+}
+
+fn line(property: &Property, section: Section) -> String {
+    let name = property.name;
+    let value = (property.default()).map_or_else(|| "(required)".to_owned(), Value::to_string);
+    let listed = if value.is_empty() {
+        UNSET.to_owned()
+    } else {
         // The spaces let a long list wrap inside its cell.
-        Some(text) => text.replace(',', ", "),
+        value.replace(',', ", ")
     };
-    let description = documentation(property.name).unwrap_or_default();
-    format!("| `{}` | {default} | {description} |\n", property.name)
+    let description = documentation(name).unwrap_or_default();
+    match (section, replaced_default(name)) {
+        (Section::Trialog, default) => {
+            let default = default.unwrap_or(&listed);
+            format!("| `{name}` | {default} | {description} |\n")
+        }
+        (Section::Different, Some(default)) => {
+            format!("| `{name}` | {default} | {listed} | {description} |\n")
+        }
+        (Section::Different, None) => format!("| `{name}` | {listed} | | {description} |\n"),
+        (Section::AsInKafka, _) => format!("{name}={value}\n"),
+        (Section::Rejected, _) => format!("| `{name}` | {description} |\n"),
+        (Section::Ignored, _) => format!("{name}\n"),
+    }
 }

@@ -83,7 +83,10 @@ fn every_broker_property_is_documented() {
     assert!(names.contains("super.users"), "no property names found");
     names.extend(RATES);
     let page = reference::properties();
-    names.retain(|name| !page.contains(&format!(" `{name}`")));
+    let lines = page.lines().map(|line| line.trim_start_matches("| `"));
+    for listed in lines.filter_map(|line| line.split(['`', '=']).next()) {
+        names.remove(listed);
+    }
     assert!(names.is_empty(), "add to tests/src/reference.rs: {names:?}");
 }
 
@@ -95,8 +98,8 @@ fn the_documented_log_events_are_those_of_the_code() {
     logged.extend(literals(&all, "event = ", '_'));
 
     let page = read("docs/logging.md");
-    let (_, table) = page.split_once("| `event` |").expect("the table");
-    let rows = table.lines().skip(2).take_while(|row| !row.is_empty());
+    let tables = page.split("| `event` |").skip(1);
+    let rows = tables.flat_map(|table| table.lines().skip(2).take_while(|row| !row.is_empty()));
     let first_cells = rows.filter_map(|row| row.split('|').nth(1));
     let documented: BTreeSet<&str> = first_cells
         .flat_map(|cell| cell.split('`').skip(1).step_by(2))
