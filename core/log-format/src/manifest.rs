@@ -9,6 +9,9 @@
 //! | journal | id, first and last file number, files |
 //! | journal file | number, salt, length, end of its records |
 //! | topic | id, length of the name, name, partitions |
+//!
+//! A start writes a damaged manifest again. That one start cannot detect a missing partition
+//! directory, and can miss some damage to the journal.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -9,6 +9,9 @@
 //! | shorter | truncate this one | No truncation goes below [`Divergence::committed_end`], which survives a restart, or removes an observer's records of the leader's own epoch. |
 //! | longer, or in a later epoch | append to this one, or truncate its tail | An observer first compares one batch, the witness, with the leader's. |
 //! | trimmed beyond this one | replace it with a snapshot | The snapshot must have this broker, or the topic of one of its partitions. |
+//!
+//! A broker can miss the loss in two cases: if it was down and the leader lacks only the last 5 s
+//! of its metadata, and if the leader's restored log starts beyond the end of the broker's.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

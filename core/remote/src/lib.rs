@@ -17,6 +17,22 @@
 //!    producers at a segment's end. Before the follower truncates its log, `rescue` finds or
 //!    replaces the copies of the records that it drops.
 //! 5. `retention` moves the log start, and `deletions` removes the objects below it.
+//!
+//! Known limits:
+//!
+//! - No check reads the records of a remote segment. An altered object of the same size is reported
+//!   only while a reader fails on it.
+//! - A replica does not replace a lost copy with `remote.log.copy.disable`, or if a reassignment
+//!   removes the replica.
+//! - If the metadata topic has no segment for some offsets, and no record of their deletion,
+//!   readers stop there. The leader reports those offsets.
+//! - If the producer snapshots at both ends of a segment are lost before its upload, the uploaded
+//!   snapshot omits the producers and open transactions that have no batch in that segment.
+//! - A broker removes a deleted topic's objects only if it has seen the deletion in the metadata
+//!   log. So the objects stay if all brokers restart before their next periodic check, from a
+//!   snapshot that covers the deletion.
+//! - After an unclean election, the copies of the discarded log stay until the log start passes
+//!   them.
 
 #![forbid(unsafe_code)]
 

@@ -5,6 +5,15 @@
 //!
 //! A rejected record is stored as archiving, written to the dead-letter topic, and then stored as
 //! archived.
+//!
+//! A record is not delivered again once its acknowledgement is committed, with two exceptions:
+//!
+//! - A replaced leader keeps delivering until it learns of its successor, as in Kafka.
+//! - With `share.version` 1, a delayed initialization of a partition that was added to a topic can
+//!   deliver its first records again.
+//!
+//! A group that is deleted and created again rejects the late acknowledgements of the old group's
+//! members, unless `__consumer_offsets` was compacted and reloaded in between.
 #![forbid(unsafe_code)]
 
 pub mod client;

@@ -5,6 +5,16 @@
 //!
 //! Kafka returns CONCURRENT_TRANSACTIONS while the markers of the previous transaction are being written, and the sender backs off.
 //! Here such a request is parked until the markers are committed, and gets that error only if they take too long.
+//!
+//! These weaknesses are Kafka's too:
+//!
+//! - Before transaction version 2, a delayed request can act on the producer's next transaction.
+//! - A replaced group coordinator serves OffsetFetch from its old state until it learns of its
+//!   successor.
+//! - A replaced transaction coordinator rejects the commit of a transaction that began at its
+//!   successor, here with INVALID_TXN_STATE and in Kafka with PRODUCER_FENCED.
+//! - If a request bumps a producer's epoch, and the coordinator fails over before the producer
+//!   retries that request, the producer is fenced.
 #![forbid(unsafe_code)]
 
 mod admin;

@@ -4,6 +4,16 @@
 //! job plan the moves, and `review` ends and starts them. One metadata batch holds the moves, their
 //! `throttles` and the published state, so the next controller knows which of them are its own.
 //! Only the clocks start again there.
+//!
+//! Known limits:
+//!
+//! - A dead broker counts towards the obstacle `outage` until all its replicas are replaced. A
+//!   partition's only replica cannot be replaced, so its broker keeps counting.
+//! - Below `metadata.version` 3.7-IV2, a move to a full broker is not cancelled, but waits for
+//!   space.
+//! - A move is unthrottled if its entry would take an operator's
+//!   `follower.replication.throttled.replicas` beyond 32 KiB.
+//! - A controller of Apache Kafka completes the running moves, but leaves their throttles.
 
 mod clocks;
 mod planning;

@@ -2,6 +2,11 @@
 //!
 //! An admin tool and a consumer that assigns its own partitions send the same request: a commit
 //! without a member. The coordinator does not know what a client has fetched.
+//!
+//! `trialog group reset` and Kafka's tool send no leader epoch, so each offset that they change
+//! counts as a reset. Another tool can skip records unnoticed: if it sends leader epochs, or keeps
+//! its connection and describes no group. A consumer that sends no leader epoch counts once for
+//! each partition and connection, and so do a mirror and a restore.
 
 use std::cmp::Ordering;
 

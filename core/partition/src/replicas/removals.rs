@@ -1,6 +1,9 @@
 //! Finds the logs of replicas that were reassigned away and back before this broker could delete them.
 //!
 //! The other replicas may have removed tombstones meanwhile, so a follower that continued from such a log would keep deleted keys.
+//!
+//! A broker that catches up from a metadata snapshot never sees the removal, so it keeps the old
+//! log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

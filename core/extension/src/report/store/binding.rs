@@ -1,4 +1,10 @@
 //! What a broker reports about its binding. `trialog status` compares the reports of all brokers.
+//!
+//! That comparison reveals brokers that use a copy of the store beside brokers that use the
+//! original, if a broker runs on each. It stops no upload. If a mount changes under a running
+//! broker, or the claim object is copied again or expires, the split shows only after a broker's
+//! next start. A mount that caches files, or clocks that are over a second apart, can cause a brief
+//! false report.
 
 use serde_json::{Value, json};
 
