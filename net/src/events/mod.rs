@@ -418,7 +418,7 @@ impl EventLog {
         match why {
             CloseWhy::Malformed(what) => self.warn(
                 ConnectionWarning::Malformed,
-                format_args!("Closed connection {conn} with {peer}: its request could not be decoded: {what}. Check that the peer is a Kafka client with security.protocol=PLAINTEXT, or, if the request exceeds a limit (docs/quotas.md), make it smaller."),
+                format_args!("Closed connection {conn} with {peer}: its request could not be decoded: {what}. Check that the peer is a Kafka client with security.protocol=PLAINTEXT, or, if the request exceeds a limit (docs/node-reference.md), make it smaller."),
             ),
             CloseWhy::Unsupported { key, version } => self.warn(
                 ConnectionWarning::Unsupported,
