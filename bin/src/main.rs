@@ -205,7 +205,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Chaos(args) => trialog_chaos_command::run(&args),
         #[cfg(feature = "simulator")]
         Command::Sim(command) => {
-            trialog_terminal::profile::warn_at_terminal();
+            trialog_terminal::profile::warn_if_slow();
             trialog_sim_commands::run(command)
         }
         #[cfg(not(feature = "simulator"))]
