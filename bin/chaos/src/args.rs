@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use clap::builder::PossibleValuesParser;
 use regex::bytes::{Regex, RegexBuilder};
 use trialog_base::config::units;
 use trialog_chaos::faults::Kind;
@@ -25,7 +26,7 @@ const VERDICT: &str = "The verdict";
 /// The arguments of `trialog chaos`.
 #[derive(Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("application").args(["command", "start_command"]))]
-#[command(group = clap::ArgGroup::new("several_runs").args(["seeds", "shrink"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("several_runs").args(["seeds", "shrink", "plan"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("sink").args(["output", "processed", "processed_command"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("origin").args(["input", "expected", "expected_command"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("input_use").args(["output", "processed", "processed_command", "feed", "check_command"]).multiple(true))]
@@ -43,12 +44,21 @@ pub struct Args {
     /// After a finding, run the application again with fewer and earlier faults, and save the smallest plan that reproduces it. Each run is isolated as with --seeds.
     #[arg(long, conflicts_with = "port", requires = "application")]
     pub shrink: bool,
-    /// How many runs of --seeds or --shrink go on at once. Default: four for each core, or one if a command that lists, checks or resets state does not use TRIALOG_SEED.
+    /// The kind of finding to shrink for. Default: the one that the run has most often, unless another returns far more reliably.
+    #[arg(long, value_name = "KIND", value_parser = finding_kinds(), requires = "shrink")]
+    pub target: Option<String>,
+    /// Run --plan up to this many times, until a run does not pass. Default: as often as the plan's `count` requires, or once.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), requires_all = ["plan", "application"], conflicts_with = "seeds")]
+    pub repeat: Option<u16>,
+    /// How many runs of --seeds, --shrink or --repeat go on at once. Default: four for each core, but one for --repeat, or if a command that lists, checks or resets state does not use TRIALOG_SEED.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..), requires = "several_runs", conflicts_with = "port")]
     pub jobs: Option<u16>,
     /// The seed that this process runs for --seeds or --shrink.
     #[arg(long, hide = true, requires = "several_runs")]
     pub worker: Option<u64>,
+    /// So many runs go on at once, if that command has more than this one.
+    #[arg(long, hide = true, requires = "worker")]
+    pub overlap: Option<u64>,
     /// The folder of that run, with the plan that --shrink tries.
     #[arg(long, hide = true, requires = "worker")]
     pub trial: Option<PathBuf>,
@@ -260,6 +270,14 @@ impl Args {
         };
         self.advertise.clone().unwrap_or(default)
     }
+}
+
+fn finding_kinds() -> PossibleValuesParser {
+    PossibleValuesParser::new(
+        KINDS
+            .into_iter()
+            .chain(["command-failed", "node-invariant"]),
+    )
 }
 
 fn bytes(text: &str) -> Result<u64, &'static str> {

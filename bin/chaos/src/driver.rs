@@ -39,6 +39,8 @@ pub struct Observations {
     pub lacking: Vec<String>,
     /// Why TLS or SASL rejected connections.
     pub rejections: BTreeSet<String>,
+    /// The user's check has used the brokers.
+    pub has_check_connected: bool,
 }
 
 pub struct Driver<'a> {
@@ -139,6 +141,7 @@ impl<'a> Driver<'a> {
             failure: self.instances.failure,
             lacking: self.lacking,
             rejections: self.relay.rejections,
+            has_check_connected: self.relay.has_check_connected,
         })
     }
 
@@ -177,6 +180,10 @@ impl<'a> Driver<'a> {
             for query in &mut self.queries {
                 query.poll(self.run);
             }
+        } else if !self.run.is_healed() && self.args.instances > 1 {
+            for query in &mut self.queries {
+                query.poll_during_faults(self.run, self.instances.is_any_paused());
+            }
         }
         match self.state {
             State::Running if self.is_over() => self.conclude(),
@@ -201,10 +208,11 @@ impl<'a> Driver<'a> {
         }
         self.run
             .take_steps(|incarnation| self.recorder.record(incarnation));
-        match &mut self.processed {
-            Some(file) => file.read(self.state == State::Done, |id| self.run.on_processed(id)),
-            None => Ok(()),
+        if let Some(file) = &mut self.processed {
+            file.read(self.state == State::Done, |id| self.run.on_processed(id))?;
+            self.run.on_processed_read(self.run.now());
         }
+        Ok(())
     }
 
     fn is_over(&self) -> bool {

@@ -7,6 +7,7 @@ mod args;
 mod capture;
 mod check;
 mod control;
+mod cpu_meter;
 mod driver;
 mod feed;
 mod feed_line;
@@ -26,6 +27,7 @@ mod results;
 mod security;
 mod seeds;
 mod settings;
+mod sharing;
 mod shell;
 mod shrink;
 mod sockets;
@@ -55,6 +57,8 @@ use processed::ProcessedFile;
 use query::Query;
 use relay::Relay;
 use security::Security;
+use seeds::Batch;
+use sharing::Decoy;
 use sockets::Listeners;
 use worker::Workers;
 
@@ -84,16 +88,18 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         };
         return test_api::run(&args, &plan, settings::of(&args, &plan)?);
     }
-    match args.worker {
-        Some(seed) => run_worker(args, seed),
-        None if args.seeds.is_some() || args.shrink => run_workers(&args),
-        None => run_alone(args),
+    if let Some(seed) = args.worker {
+        return run_worker(args, seed);
+    }
+    let plan = settings::plan(&args)?;
+    match Batch::of(&args, &plan) {
+        Some(batch) => run_workers(&args, &batch),
+        None => run_alone(args, &plan),
     }
 }
 
-fn run_alone(mut args: Args) -> Result<(), Failure> {
-    let plan = settings::plan(&args)?;
-    let settings = settings::of(&args, &plan)?;
+fn run_alone(mut args: Args, plan: &Plan) -> Result<(), Failure> {
+    let settings = settings::of(&args, plan)?;
     // An application that the user starts keeps its own folder.
     let _folder = if plan.is_isolated && !args.command.is_empty() {
         working_folder::validate(&args)?;
@@ -102,42 +108,26 @@ fn run_alone(mut args: Args) -> Result<(), Failure> {
     } else {
         None
     };
-    run_seed(&args, &plan, settings)
+    run_seed(&args, plan, settings)
 }
 
 /// The first run of `--shrink` is a worker too, so that it leaves no state for the later ones.
-fn run_workers(args: &Args) -> Result<(), Failure> {
+fn run_workers(args: &Args, batch: &Batch) -> Result<(), Failure> {
     working_folder::validate(args)?;
     if args.shrink {
         shrink::validate(args)?;
     }
-    let range = match args.seeds {
-        Some(seeds) => seeds.range(),
-        None => {
-            let seed = settings::seed(args, &settings::plan(args)?);
-            seed..=seed
-        }
-    };
     let workers = Workers::new()?;
-    let results = seeds::run(args, &workers, range)?;
-    let verdict = seeds::summarize(&results.outcomes, args);
-    let mut outcomes = results.outcomes.iter();
-    if let Some(outcome) = outcomes.find(|outcome| outcome.violation.is_some())
-        && args.shrink
-        && !results.is_interrupted
-    {
-        shrink::run(args, &workers, outcome)?;
+    let results = seeds::run(args, &workers, batch)?;
+    let verdict = seeds::summarize(&results.outcomes, args, batch);
+    if args.shrink && !results.is_interrupted {
+        shrink::run(args, &workers, &results.outcomes)?;
     }
     verdict
 }
 
 fn run_worker(mut args: Args, seed: u64) -> Result<(), Failure> {
     worker::exit_with_parent();
-    let jobs = match (&args.trial, args.seeds) {
-        (Some(_), _) => seeds::jobs(&args),
-        (None, Some(seeds)) => seeds.range().take(seeds::jobs(&args)).count(),
-        (None, None) => 1,
-    };
     if let Some(folder) = args.trial.clone() {
         args.plan = Some(folder.join(replay::PLAN));
         args.out = folder;
@@ -145,7 +135,7 @@ fn run_worker(mut args: Args, seed: u64) -> Result<(), Failure> {
     args.seed = Some(seed);
     args.json = true;
     args.junit = None;
-    args.memory = Some(load::memory(&args) / jobs as u64);
+    args.memory = Some(load::memory(&args) / args.overlap.unwrap_or(1).max(1));
     let plan = settings::plan(&args)?;
     let settings = settings::of(&args, &plan)?;
     let _folder = working_folder::enter(&mut args)?;
@@ -185,14 +175,16 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
             .map(|pem| save_authority(recorder.directory(), pem))
             .transpose()?,
     };
-    let check = args.check_command.as_deref().map(|text| {
-        let access = Access {
-            seed,
-            servers: check_servers,
-            ca_file: access.ca_file.clone(),
-        };
-        Check::new(text, access.environment(1), args.record_payloads)
+    let check_access = args.check_command.as_ref().map(|_| Access {
+        seed,
+        servers: check_servers,
+        ca_file: access.ca_file.clone(),
     });
+    let check_environment =
+        check_access.map_or(environment.clone(), |access| access.environment(1));
+    let check = args.check_command.as_deref();
+    let check = check.map(|text| Check::new(text, check_environment.clone(), args.record_payloads));
+    let decoy = Decoy::new(args, seed, check_environment)?;
     let load = Load::new(args);
     let mut instances = Instances::new(args, &access);
     let capture = instances.capture.clone();
@@ -222,6 +214,7 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
         Relay::new(&security, load),
     )
     .drive(&events, check)?;
+    let sharing = decoy.and_then(|decoy| decoy.inspect(&mut run, observed.has_check_connected));
     let mut report = run.finish(observed.failure);
     report.command = capture::command_name(&args.command);
     report.transcript = args.record_payloads.then(|| capture.finish());
@@ -229,7 +222,9 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
     if !report.lacking.is_empty() {
         report.lacking.splice(..0, observed.rejections);
     }
-    report.lacking.splice(..0, observed.lacking);
+    report
+        .lacking
+        .splice(..0, sharing.into_iter().chain(observed.lacking));
     run.take_steps(|incarnation| recorder.record(incarnation));
     results::publish(&report, plan, recorder, started.elapsed(), args)
 }

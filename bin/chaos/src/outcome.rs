@@ -1,8 +1,10 @@
 //! The result of one seed, as the terminal and JUnit show it.
 
+use std::cmp::Reverse;
 use std::path::PathBuf;
 
 use serde::Deserialize;
+use trialog_chaos::shrink::{JobResult, Target};
 use trialog_sim::Verdict;
 
 use super::args::Args;
@@ -19,9 +21,8 @@ pub struct Outcome {
     pub summary: String,
     /// The file with its faults.
     pub plan: Option<PathBuf>,
-    /// The indexes of those that most likely exposed the violation.
-    pub suspects: Vec<usize>,
     pub has_used_all_recovery: bool,
+    starved_ms: Option<u64>,
     findings: Vec<Finding>,
     planned: Vec<String>,
     late_faults: usize,
@@ -40,6 +41,8 @@ pub struct Violation {
 struct Finding {
     kind: String,
     allowed: bool,
+    /// The indexes of the faults that may have exposed its kind.
+    suspects: Vec<usize>,
 }
 
 #[derive(Default, Deserialize)]
@@ -82,28 +85,48 @@ impl Outcome {
         }
     }
 
-    /// Whether a run of a plan has such a finding. One that fails before its first fault, as when
-    /// another run has the application's port, says nothing about the plan.
-    pub fn reproduces(&self, kind: &str) -> bool {
-        let mut findings = self.findings.iter();
-        !self.planned.is_empty() && findings.any(|finding| finding.kind == kind && !finding.allowed)
+    /// The kinds of its violations, the most frequent first.
+    pub fn targets(&self) -> Vec<Target> {
+        let violations = || self.findings.iter().filter(|finding| !finding.allowed);
+        let mut targets: Vec<Target> = Vec::new();
+        for Finding { kind, suspects, .. } in violations() {
+            if targets.iter().all(|target| target.kind != *kind) {
+                let (kind, suspects) = (kind.clone(), suspects.clone());
+                targets.push(Target { kind, suspects });
+            }
+        }
+        targets.sort_by_key(|target| {
+            Reverse(
+                violations()
+                    .filter(|finding| finding.kind == target.kind)
+                    .count(),
+            )
+        });
+        targets
     }
 
-    /// Whether each planned fault came only after its deadline.
-    pub fn is_late(&self) -> bool {
-        self.late_faults > 0 && self.late_faults >= self.planned.len()
+    /// What a run of a plan has shown. One that fails before its first fault, as when another run
+    /// has the application's port, says nothing about the plan.
+    pub fn job_result(&self) -> JobResult {
+        let kinds = self.targets().into_iter().map(|target| target.kind);
+        JobResult {
+            kinds: kinds.filter(|_| !self.planned.is_empty()).collect(),
+            is_late: self.late_faults > 0 && self.late_faults >= self.planned.len(),
+            is_starved: self.starved_ms.is_some(),
+        }
     }
 
-    /// The verdict of a run of a plan, with the kind of its violation or its first reason.
+    /// The verdict of a run of a plan, with the kinds of its violations or its first reason.
     pub fn describe(&self) -> String {
-        match (&self.violation, self.lacking.first()) {
+        let verdict = match (&self.violation, self.lacking.first()) {
             (Some(violation), _) if self.planned.is_empty() => {
                 format!("{} before any fault", violation.invariant)
             }
-            (Some(violation), _) => violation.invariant.clone(),
+            (Some(_), _) => self.job_result().kinds.join(", "),
             (None, Some(reason)) => format!("inconclusive ({reason})"),
             (None, None) => self.verdict().name().to_owned(),
-        }
+        };
+        verdict + self.starved_ms.map_or("", |_| ", but starved")
     }
 
     /// How to repeat a finding. The line has the user's arguments, so no file may get it.
@@ -121,6 +144,9 @@ impl Outcome {
     pub fn lines(&self) -> Vec<String> {
         let mut lines = self.trace.clone();
         lines.push(self.summary.clone());
+        let starved = self.starved_ms.map(|ms| {
+            format!("other work kept the run from the CPU for {ms} ms, so a timeout may have expired without a fault")
+        });
         let Coverage {
             covered,
             not_covered,
@@ -147,6 +173,7 @@ impl Outcome {
         };
         for (label, texts) in [
             ("not tested", self.lacking.as_slice()),
+            ("starved", starved.as_slice()),
             ("injected", self.planned.as_slice()),
             ("violated", &with_status("violated")),
             ("held", &with_status("held")),
@@ -171,12 +198,30 @@ mod tests {
         for (faults, allowed, expected) in [(1, false, true), (0, false, false), (1, true, false)] {
             let kind = "command-failed".to_owned();
             let outcome = Outcome {
-                findings: vec![Finding { kind, allowed }],
+                findings: vec![Finding {
+                    kind,
+                    allowed,
+                    suspects: Vec::new(),
+                }],
                 planned: vec!["a kill".to_owned(); faults],
                 ..Outcome::default()
             };
-            assert_eq!(outcome.reproduces("command-failed"), expected);
-            assert!(!outcome.reproduces("lost"));
+            assert_eq!(outcome.job_result().kinds == ["command-failed"], expected);
         }
+    }
+
+    #[test]
+    fn the_most_frequent_kind_is_the_first_target() {
+        let findings = ["lost", "stalled", "missing", "missing"].map(|kind| Finding {
+            kind: kind.to_owned(),
+            allowed: false,
+            suspects: Vec::new(),
+        });
+        let outcome = Outcome {
+            findings: findings.into(),
+            ..Outcome::default()
+        };
+        let kinds = outcome.targets().into_iter().map(|target| target.kind);
+        assert_eq!(Vec::from_iter(kinds), ["missing", "lost", "stalled"]);
     }
 }

@@ -3,9 +3,14 @@
 use std::fs;
 use std::net::TcpStream;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use rustix::process::Pid;
+use trialog_chaos::ThreadTimes;
 use trialog_platform as platform;
+
+/// The unit of CPU times in `/proc`, which is the same on all architectures that Trialog supports.
+const CLOCK_TICK: Duration = Duration::from_millis(10);
 
 /// One process.
 pub struct Entry {
@@ -14,6 +19,8 @@ pub struct Entry {
     pub group: Pid,
     /// Its main thread has ended, and it has yet to be reaped.
     pub has_exited: bool,
+    /// Includes that of the children that it has reaped.
+    pub cpu_time: Duration,
     directory: PathBuf,
 }
 
@@ -46,6 +53,23 @@ impl Entry {
         descriptors.any(|entry| fs::read_link(entry.path()).is_ok_and(|target| target == socket.0))
     }
 
+    /// The id of each thread, and its times since its start.
+    pub fn threads(&self) -> impl Iterator<Item = (i32, ThreadTimes)> {
+        let threads = fs::read_dir(self.directory.join("task")).into_iter();
+        threads.flatten().flatten().filter_map(|thread| {
+            let stat = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            let mut fields = stat
+                .split_whitespace()
+                .map_while(|field| field.parse().ok());
+            let times = ThreadTimes {
+                ran: fields.next()?,
+                waited: fields.next()?,
+                waits: fields.next()?,
+            };
+            Some((thread.file_name().to_str()?.parse().ok()?, times))
+        })
+    }
+
     fn read(directory: PathBuf) -> Option<Entry> {
         let pid = |text: &str| Pid::from_raw(text.parse().ok().filter(|id| *id > 0)?);
         let id = pid(directory.file_name()?.to_str()?)?;
@@ -58,6 +82,10 @@ impl Entry {
             has_exited: fields.next()? == "Z",
             parent: pid(fields.next()?)?,
             group: pid(fields.next()?)?,
+            // These are utime, stime, cutime and cstime.
+            cpu_time: (fields.skip(8).take(4))
+                .map(|ticks| CLOCK_TICK * ticks.parse().unwrap_or(0))
+                .sum(),
             directory,
         })
     }

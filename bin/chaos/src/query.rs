@@ -72,6 +72,19 @@ impl<'a> Query<'a> {
         }
     }
 
+    /// Reads the processed ids as soon as an instance is paused, and during that pause. A result
+    /// that appears only later can be that of a zombie.
+    pub fn poll_during_faults(&mut self, run: &mut Run, is_any_paused: bool) {
+        if !matches!(self.source, Source::ProcessedCommand(_)) {
+            return;
+        }
+        if is_any_paused || self.job.is_some() {
+            self.poll(run);
+        } else {
+            self.next_at = Instant::now();
+        }
+    }
+
     /// Reads the list for the last time, after the application has ended.
     pub fn finish(mut self, run: &mut Run) -> Result<(), String> {
         self.job = None;
@@ -118,6 +131,7 @@ impl<'a> Query<'a> {
             Source::ProcessedCommand(_) => {
                 run.clear_processed();
                 ids.for_each(|id| run.on_processed(id));
+                run.on_processed_read(self.started_at);
             }
             Source::ExpectedCommand(_) | Source::ExpectedFile(_) => {
                 run.on_expected(self.started_at, ids)

@@ -10,6 +10,7 @@ use trialog_chaos::{Output, Process, Run};
 use trialog_terminal::exit::Failure;
 use trialog_wire::ids::ConnId;
 
+use super::cpu_meter::CpuMeter;
 use super::load::Load;
 use super::security::{Channel, Security, Traffic};
 use super::sockets::{Change, Peer, SocketEvent};
@@ -29,6 +30,9 @@ pub struct Relay<'a> {
     pub rejections: BTreeSet<String>,
     /// When the application last sent records.
     pub written_at: Option<Instant>,
+    /// The user's check has used the brokers.
+    pub has_check_connected: bool,
+    cpu: CpuMeter,
     sockets: BTreeMap<u64, ConnId>,
     writers: BTreeMap<ConnId, (Channel<'a>, Sender<Bytes>)>,
     advanced_at: Instant,
@@ -41,6 +45,8 @@ impl<'a> Relay<'a> {
             load,
             rejections: BTreeSet::new(),
             written_at: None,
+            has_check_connected: false,
+            cpu: CpuMeter::default(),
             sockets: BTreeMap::new(),
             writers: BTreeMap::new(),
             advanced_at: Instant::now(),
@@ -62,6 +68,13 @@ impl<'a> Relay<'a> {
         let now = Instant::now();
         // Beyond the timeout, the thread has waited for a core.
         self.load.on_idle((now - idle_since).min(timeout));
+        self.cpu.on_late((now - idle_since).saturating_sub(timeout));
+        // The start of an application is busy, and comes before any fault.
+        if !run.is_waiting()
+            && let Some(sample) = self.cpu.sample()
+        {
+            run.on_cpu_sample(&sample);
+        }
         let step = (now - std::mem::replace(&mut self.advanced_at, now)).min(STEP_MAX);
         run.advance(run.now() + step.as_nanos() as u64);
         event.ok()
@@ -79,6 +92,7 @@ impl<'a> Relay<'a> {
                 writer,
                 ports,
             } => {
+                self.has_check_connected |= matches!(peer, Peer::Check);
                 let conn = match peer {
                     Peer::Application(process) => run.on_open(broker, process),
                     Peer::Check => run.on_open_by_check(broker),

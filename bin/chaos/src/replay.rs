@@ -17,8 +17,10 @@ use super::args::Args;
 pub const PLAN: &str = "plan.json";
 /// The options that choose a run's faults and seeds, and so give way to a plan. All take a value,
 /// which for `--until-covered` is optional.
-const REPLACED: [&str; 9] = [
+const REPLACED: [&str; 11] = [
     "--plan",
+    "--repeat",
+    "--target",
     "--seed",
     "--seeds",
     "--jobs",
@@ -84,7 +86,7 @@ mod tests {
 
     #[test]
     fn the_plan_takes_the_place_of_the_options_that_choose_faults() {
-        let typed = "chaos --seeds=1..8 --until-covered --shrink --disrupt kill,pause --input orders \
+        let typed = "chaos --seeds=1..8 --until-covered --shrink --target lost --disrupt kill,pause --input orders \
                      --check-command 'test \"$(wc -l)\" = 3' --until-covered 5m -X a=b \
                      -- app --seed 7 'two words'";
         let command = with_plan(&shlex::split(typed).unwrap(), "my runs/plan.json");

@@ -104,14 +104,29 @@ fn findings(report: &Report) -> Vec<String> {
             finding.kind,
             finding.message
         ));
-        lines.extend(
-            finding
-                .details()
-                .into_iter()
-                .map(|(label, text)| format!("  {label:<8} {text}")),
-        );
+        for (heading, details) in [
+            ("Observed:", finding.observations()),
+            ("Guessed:", finding.guesses()),
+        ] {
+            lines.extend((!details.is_empty()).then(|| format!("  {heading}")));
+            let details = details.into_iter();
+            lines.extend(details.map(|(label, text)| format!("    {label:<8} {text}")));
+        }
     }
     lines
+}
+
+/// The verdict, its limits and the counts, in one line.
+fn summary(report: &Report) -> String {
+    let mut verdict = report.verdict().name().to_owned();
+    for condition in &report.unmet_conditions {
+        verdict += &format!(", but the condition \"{condition}\" never held");
+    }
+    let faults = counted(report.faults.len(), "fault");
+    format!(
+        "seed {}: {verdict}; {faults}, {}",
+        report.seed, report.figures
+    )
 }
 
 /// The object of `sim run --json`, with more fields.
@@ -165,20 +180,21 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
         },
         batch: Batch::default(),
     });
-    result["summary"] = format!(
-        "seed {}: {}; {}, {}",
-        report.seed,
-        report.verdict().name(),
-        counted(report.faults.len(), "fault"),
-        report.figures
-    )
-    .into();
+    result["summary"] = summary(report).into();
     result["coverage"] = json!(report.coverage);
     result["findings"] = json!(report.findings);
+    for (index, finding) in report.findings.iter().enumerate() {
+        result["findings"][index]["suspects"] = json!(report.suspects(finding.kind));
+    }
     result["planned"] = json!(report.planned);
     result["late_faults"] = json!(report.late_faults);
     result["has_used_all_recovery"] = json!(report.has_used_all_recovery);
-    result["suspects"] = json!(report.suspects());
+    let suspects = report
+        .violation()
+        .map(|finding| report.suspects(finding.kind));
+    result["suspects"] = json!(suspects.unwrap_or_default());
+    result["unmet_conditions"] = json!(report.unmet_conditions);
+    result["starved_ms"] = json!(report.starved_for.map(|time| time / MILLISECOND));
     result["records"] = json!(report.figures);
     result["replay"] = replay.into();
     result

@@ -1,10 +1,13 @@
-//! `--seeds`: runs this command again for each seed, several at once, and sums up their verdicts.
+//! `--seeds`, and the repeated replay of a plan: runs this command again for each seed, and sums up
+//! their verdicts.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::RangeInclusive;
 use std::process::ExitStatus;
 
+use trialog_chaos::plan::Plan;
+use trialog_chaos::shrink::Count;
 use trialog_net::machine;
 use trialog_sim::Verdict;
 use trialog_sim::trace::printable;
@@ -12,18 +15,69 @@ use trialog_terminal::exit::{self, Failure};
 use trialog_terminal::output::counted;
 
 use super::args::Args;
-use super::junit;
 use super::outcome::Outcome;
 use super::worker::{self, Event, Worker, Workers};
+use super::{junit, settings};
 
 /// A run mostly waits.
 const JOBS_PER_CORE: usize = 4;
+
+/// The runs that a command starts as workers.
+pub struct Batch {
+    seeds: RangeInclusive<u64>,
+    /// So many go on at once.
+    jobs: usize,
+    /// They replay a plan, until one does not pass.
+    is_replay: bool,
+    /// That of the plan.
+    count: Option<Count>,
+}
 
 /// The runs of all seeds.
 pub struct Results {
     /// In the order of their seeds.
     pub outcomes: Vec<Outcome>,
     pub is_interrupted: bool,
+}
+
+impl Batch {
+    /// `None` if this process does the only run itself.
+    pub fn of(args: &Args, plan: &Plan) -> Option<Batch> {
+        let (seeds, jobs) = match args.seeds {
+            Some(seeds) => (seeds.range(), jobs(args)),
+            None => {
+                let count = plan.count.filter(|_| !args.command.is_empty());
+                let runs = args.repeat.map(usize::from).or(count.map(Count::replays));
+                let further = runs.map_or(0, |runs| runs as u64 - 1);
+                if further == 0 && !args.shrink {
+                    return None;
+                }
+                let seed = settings::seed(args, plan);
+                // Runs side by side could starve each other, and the count is that of runs that did not.
+                (
+                    seed..=seed.saturating_add(further),
+                    args.jobs.map_or(1, usize::from),
+                )
+            }
+        };
+        Some(Batch {
+            jobs: seeds.clone().take(jobs).count(),
+            is_replay: args.seeds.is_none() && seeds.start() < seeds.end(),
+            count: plan.count,
+            seeds,
+        })
+    }
+
+    /// What it means that so many replays have passed.
+    fn describe_passes(&self, passes: usize) -> Option<String> {
+        let count = self.count.filter(|_| self.is_replay)?;
+        let mut text = format!(". The plan had reproduced its finding in {count}");
+        if !count.is_starved {
+            let percent = count.percent_within(passes);
+            text += &format!(", so that bug would have shown with a probability of {percent} %");
+        }
+        Some(text)
+    }
 }
 
 /// The number of runs at once, if there are enough to do.
@@ -35,12 +89,16 @@ pub fn jobs(args: &Args) -> usize {
     }
 }
 
-pub fn run(
-    args: &Args,
-    workers: &Workers,
-    mut waiting: RangeInclusive<u64>,
-) -> Result<Results, Failure> {
-    let jobs = waiting.clone().take(jobs(args)).count();
+pub fn run(args: &Args, workers: &Workers, batch: &Batch) -> Result<Results, Failure> {
+    let (mut waiting, jobs) = (batch.seeds.clone(), batch.jobs);
+    if batch.is_replay {
+        let runs = waiting.clone().count();
+        exit::say(format_args!(
+            "the plan runs up to {runs} times; --repeat sets another number"
+        ));
+    }
+    let is_one_of_several = waiting.start() < waiting.end();
+    let options = Vec::from_iter(is_one_of_several.then(|| worker::overlap(jobs)));
     exit::say(format_args!(
         "{} at a time, each in a working folder of its own and without standard input",
         counted(jobs, "seed")
@@ -54,15 +112,17 @@ pub fn run(
     let mut outcomes = Vec::new();
     let mut is_interrupted = false;
     let mut rejections = Vec::new();
+    let mut is_decided = false;
     loop {
         while running.len() < jobs
             && !is_interrupted
+            && !is_decided
             && rejections.is_empty()
             && let Some(seed) = waiting.next()
         {
             running.insert(
                 seed,
-                workers.start(seed, &[], move |line| relay(seed, &line))?,
+                workers.start(seed, &options, move |line| relay(seed, &line))?,
             );
         }
         if running.is_empty() {
@@ -72,7 +132,9 @@ pub fn run(
             Event::Ended(seed, json) => {
                 let status = running.remove(&seed).expect("a run ends once").wait()?;
                 rejections.extend(worker::rejection(status));
-                outcomes.push(collect(seed, status, &json, args)?);
+                let outcome = collect(seed, status, &json, args)?;
+                is_decided |= batch.is_replay && outcome.verdict() != Verdict::Passed;
+                outcomes.push(outcome);
             }
             Event::Interrupt => {
                 is_interrupted = true;
@@ -88,7 +150,7 @@ pub fn run(
             message: String::new(),
         });
     }
-    outcomes.extend(waiting.next().map(|seed| {
+    outcomes.extend(waiting.next().filter(|_| !is_decided).map(|seed| {
         Outcome::absent(
             seed,
             "this seed and the later ones were not started".to_owned(),
@@ -144,7 +206,7 @@ fn collect(seed: u64, status: ExitStatus, json: &str, args: &Args) -> Result<Out
 }
 
 /// Prints the verdicts. The error has the exit code of the worst.
-pub fn summarize(outcomes: &[Outcome], args: &Args) -> Result<(), Failure> {
+pub fn summarize(outcomes: &[Outcome], args: &Args, batch: &Batch) -> Result<(), Failure> {
     let mut worst = Verdict::Passed;
     let mut counts = Vec::new();
     for verdict in [Verdict::Passed, Verdict::Inconclusive, Verdict::Violated] {
@@ -162,7 +224,14 @@ pub fn summarize(outcomes: &[Outcome], args: &Args) -> Result<(), Failure> {
             ));
         }
     }
-    let summary = format!("{}: {}", counted(outcomes.len(), "seed"), counts.join(", "));
+    let runs = counted(
+        outcomes.len(),
+        if batch.is_replay { "replay" } else { "seed" },
+    );
+    let mut summary = format!("{runs}: {}", counts.join(", "));
+    if worst == Verdict::Passed {
+        summary.extend(batch.describe_passes(outcomes.len()));
+    }
     let saved = args
         .junit
         .as_ref()
@@ -170,9 +239,14 @@ pub fn summarize(outcomes: &[Outcome], args: &Args) -> Result<(), Failure> {
     if args.json {
         exit::say(summary);
     } else {
-        let lines = outcomes
-            .iter()
-            .flat_map(|outcome| outcome.lines().into_iter().chain(outcome.replay_line(args)));
+        let lines = outcomes.iter().enumerate().flat_map(|(index, outcome)| {
+            // The passes of one plan differ little.
+            let is_last = index + 1 == outcomes.len();
+            if batch.is_replay && !is_last && outcome.verdict() == Verdict::Passed {
+                return vec![outcome.summary.clone()];
+            }
+            Vec::from_iter(outcome.lines().into_iter().chain(outcome.replay_line(args)))
+        });
         for line in lines.chain([summary]) {
             exit::print(printable(line))?;
         }

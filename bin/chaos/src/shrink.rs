@@ -1,4 +1,4 @@
-//! `--shrink`: runs the plans that [`Shrinker`] proposes, several at once, and saves the best.
+//! `--shrink`: runs the plans that a [`Search`] proposes, several at once, and saves the best.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -8,8 +8,9 @@ use std::{fs, io};
 
 use serde_json::json;
 use tempfile::TempDir;
+use trialog_chaos::faults::TimedFault;
 use trialog_chaos::plan::Plan;
-use trialog_chaos::shrink::{Candidate, CandidateId, Shrinker, Trial};
+use trialog_chaos::shrink::{Job, Search, Setup, Shrunk};
 use trialog_runs::source::unwritable;
 use trialog_seeds::warn;
 use trialog_sim::trace::printable;
@@ -27,21 +28,13 @@ const LINES_MAX: usize = 10;
 /// For the search, if the finding came only at the end of the default `--recovery`.
 const SHORT_RECOVERY: &str = "--recovery=15s";
 
-struct Search<'a> {
+struct Runner<'a> {
     args: &'a Args,
     workers: &'a Workers,
-    jobs: usize,
-    /// The kind of finding that must return.
-    kind: &'a str,
     original: Plan,
-    suspects: &'a [usize],
     /// The file of the best plan so far.
     path: PathBuf,
-    shrinker: Shrinker,
-    has_short_recovery: bool,
-    /// The result and the runs of the shrinkers before this one.
-    earlier_best: Option<Candidate>,
-    earlier_runs: usize,
+    search: Search,
     /// By seed.
     running: BTreeMap<u64, Running>,
     /// Each run has a new seed, and so new state if the application names that by its seed.
@@ -51,7 +44,7 @@ struct Search<'a> {
 }
 
 struct Running {
-    candidate: CandidateId,
+    job: Job,
     worker: Worker,
     /// Its last lines of output. They arrive when it has ended.
     output: Receiver<VecDeque<Vec<u8>>>,
@@ -72,81 +65,71 @@ pub fn validate(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Shrinks the faults of a run that has a finding.
-pub fn run(args: &Args, workers: &Workers, outcome: &Outcome) -> Result<(), Failure> {
-    let Some((violation, path)) = outcome.violation.as_ref().zip(outcome.plan.as_deref()) else {
+/// Shrinks the faults of the first run that has the kind of `--target`, or else any finding.
+pub fn run(args: &Args, workers: &Workers, outcomes: &[Outcome]) -> Result<(), Failure> {
+    let index_of_chosen = |outcome: &Outcome| {
+        let mut targets = outcome.targets().into_iter();
+        targets.position(|target| Some(&target.kind) == args.target.as_ref())
+    };
+    let violated = outcomes
+        .iter()
+        .filter(|outcome| outcome.violation.is_some());
+    let Some(outcome) = violated.min_by_key(|outcome| index_of_chosen(outcome).is_none()) else {
+        return Ok(());
+    };
+    let Some(path) = outcome.plan.as_deref() else {
         exit::say("the finding came without a fault, so there is nothing to shrink");
         return Ok(());
     };
-    let (started, jobs) = (Instant::now(), seeds::jobs(args));
+    let (started, chosen) = (Instant::now(), index_of_chosen(outcome));
+    if let Some(kind) = args.target.as_ref().filter(|_| chosen.is_none()) {
+        exit::say(format_args!("no run had `{kind}`"));
+    }
     let original = settings::read_plan(path)?;
-    exit::say(format_args!(
-        "shrinking the {} of seed {}, {} at a time; Ctrl-C keeps the best plan so far",
-        counted(original.faults.len(), "fault"),
-        outcome.seed,
-        counted(jobs, "run")
-    ));
-    let mut search = Search {
+    let mut fallbacks = outcome.targets();
+    let setup = Setup {
+        faults: original.faults.clone(),
+        target: fallbacks.remove(chosen.unwrap_or(0)),
+        is_target_chosen: chosen.is_some(),
+        fallbacks,
+        jobs: seeds::jobs(args),
+        is_recovery_long: outcome.has_used_all_recovery && args.recovery.is_none(),
+    };
+    announce(&setup, outcome.seed);
+    let mut runner = Runner {
         args,
         workers,
-        jobs,
-        kind: &violation.invariant,
-        shrinker: Shrinker::new(original.faults.clone(), &outcome.suspects, jobs),
-        has_short_recovery: outcome.has_used_all_recovery && args.recovery.is_none(),
-        earlier_best: None,
-        earlier_runs: 0,
         original,
-        suspects: &outcome.suspects,
         path: path.with_file_name(SHRUNK_PLAN),
+        search: Search::new(setup),
         running: BTreeMap::new(),
         next_seed: rand::random::<u32>().into(),
         is_stopped: false,
     };
-    let searched = search.run();
-    search.publish(outcome.seed, path, started).and(searched)
+    let searched = runner.run_trials().and_then(|()| runner.save());
+    runner.publish(outcome.seed, path, started).and(searched)
 }
 
-impl Search<'_> {
-    /// With a short recovery, an application that is only slow looks faulty. So the result of such
-    /// a search is counted again with the whole recovery, and dropped if it never reproduces.
-    fn run(&mut self) -> Result<(), Failure> {
-        if self.has_short_recovery {
-            exit::say(format_args!("the search uses {SHORT_RECOVERY}"));
-        }
-        self.run_trials()?;
-        if !std::mem::take(&mut self.has_short_recovery) || self.is_stopped {
-            return Ok(());
-        }
-        if let Some(best) = self.shrinker.best() {
-            exit::say("the best plan runs again, with the default --recovery");
-            self.replace_shrinker(Shrinker::recounting(best.faults.clone(), self.jobs));
-            self.run_trials()?;
-        }
-        if self.shrinker.best().is_some() || self.is_stopped {
-            return Ok(());
-        }
-        exit::say("the search begins again, with the default --recovery");
-        // There may be no such file.
-        let _ = fs::remove_file(&self.path);
-        let faults = self.original.faults.clone();
-        self.replace_shrinker(Shrinker::new(faults, self.suspects, self.jobs));
-        self.run_trials()
+fn announce(setup: &Setup, seed: u64) {
+    exit::say(format_args!(
+        "shrinking the {} of seed {seed} for `{}`, {} at a time; Ctrl-C keeps the best plan so far",
+        counted(setup.faults.len(), "fault"),
+        setup.target.kind,
+        counted(setup.jobs, "run")
+    ));
+    if !setup.fallbacks.is_empty() {
+        let kinds = setup.fallbacks.iter().map(|target| target.kind.as_str());
+        let kinds = Vec::from_iter(kinds).join("` and `");
+        exit::say(format_args!(
+            "that run also had `{kinds}`; --target chooses the kind"
+        ));
     }
-
-    fn replace_shrinker(&mut self, shrinker: Shrinker) {
-        self.earlier_best = self.shrinker.best().cloned();
-        self.earlier_runs = self.runs();
-        self.shrinker = shrinker;
+    if setup.is_recovery_long {
+        exit::say(format_args!("the search uses {SHORT_RECOVERY}"));
     }
+}
 
-    fn best(&self) -> Option<&Candidate> {
-        self.shrinker.best().or(self.earlier_best.as_ref())
-    }
-
-    fn runs(&self) -> usize {
-        self.earlier_runs + self.shrinker.runs()
-    }
-
+impl Runner<'_> {
     /// After an error, it still waits for the runs in progress, which must not outlive it.
     fn run_trials(&mut self) -> Result<(), Failure> {
         let mut result = Ok(());
@@ -165,21 +148,21 @@ impl Search<'_> {
     }
 
     fn start_runs(&mut self) -> Result<(), Failure> {
-        while self.running.len() < self.jobs
-            && !self.is_stopped
-            && let Some(candidate) = self.shrinker.start_next()
+        while !self.is_stopped
+            && let Some(job) = self.search.start_next()
         {
-            let plan = self.plan_of(self.shrinker.candidate(candidate));
+            let plan = self.plan_of(&job.faults);
             let folder =
                 write_trial(&plan).map_err(|error| unwritable(&std::env::temp_dir(), &error))?;
             let (sender, output) = mpsc::channel();
             let mut lines = LastLines(VecDeque::new(), sender);
             let on_line = move |line| lines.push(line);
-            let mut options = vec!["--trial".into(), folder.path().into()];
-            options.extend(self.has_short_recovery.then(|| SHORT_RECOVERY.into()));
+            let overlap = worker::overlap(seeds::jobs(self.args));
+            let mut options = vec![overlap, "--trial".into(), folder.path().into()];
+            options.extend(job.has_short_recovery.then(|| SHORT_RECOVERY.into()));
             let worker = self.workers.start(self.next_seed, &options, on_line)?;
             let running = Running {
-                candidate,
+                job,
                 worker,
                 output,
                 is_cancelled: false,
@@ -188,12 +171,13 @@ impl Search<'_> {
             self.running.insert(self.next_seed, running);
             self.next_seed += 1;
         }
+        self.search.take_messages().into_iter().for_each(exit::say);
         Ok(())
     }
 
     fn cancel_unneeded_runs(&mut self) {
         for run in self.running.values_mut() {
-            if run.is_cancelled || (!self.is_stopped && self.shrinker.is_needed(run.candidate)) {
+            if run.is_cancelled || (!self.is_stopped && self.search.is_needed(&run.job)) {
                 continue;
             }
             run.is_cancelled = true;
@@ -210,7 +194,7 @@ impl Search<'_> {
         let run = self.running.remove(&seed).expect("a run ends once");
         let status = run.worker.wait()?;
         if run.is_cancelled {
-            self.shrinker.on_result(run.candidate, Trial::Cancelled);
+            self.search.on_ended(&run.job, None);
             return Ok(());
         }
         let outcome = serde_json::from_str::<Outcome>(json).ok();
@@ -228,43 +212,45 @@ impl Search<'_> {
                         .to_owned(),
             });
         }
-        let (trial, result) = match &outcome {
-            Some(outcome) if outcome.reproduces(self.kind) && outcome.is_late() => {
-                (Trial::ReproducedLate, self.kind.to_owned())
-            }
-            Some(outcome) if outcome.reproduces(self.kind) => {
-                (Trial::Reproduced, self.kind.to_owned())
-            }
-            Some(outcome) => (Trial::NotReproduced, outcome.describe()),
-            None => (Trial::NotReproduced, format!("no verdict ({status})")),
-        };
-        self.shrinker.on_result(run.candidate, trial);
-        let candidate = self.shrinker.candidate(run.candidate);
-        let plan = match &candidate.faults[..] {
+        // A run without a verdict has not reproduced anything.
+        let result = outcome
+            .as_ref()
+            .map(Outcome::job_result)
+            .unwrap_or_default();
+        let count = self.search.on_ended(&run.job, Some(&result));
+        let verdict = outcome.map_or_else(
+            || format!("no verdict ({status})"),
+            |outcome| outcome.describe(),
+        );
+        let plan = match &run.job.faults[..] {
             [fault] => fault.to_string(),
             faults => counted(faults.len(), "fault"),
         };
         warn(format_args!(
-            "run {}: {result}; reproduced {} of {} times: {plan}",
-            self.runs(),
-            candidate.reproductions,
-            candidate.runs
+            "run {}: {verdict}; reproduced in {count}: {plan}",
+            self.search.runs()
         ));
         self.save()
     }
 
-    fn plan_of(&self, candidate: &Candidate) -> Plan {
-        self.original.with_only(candidate.faults.clone())
+    fn plan_of(&self, faults: &[TimedFault]) -> Plan {
+        Plan {
+            exposed: Some(self.search.kind().to_owned()),
+            ..self.original.with_only(faults.to_vec())
+        }
     }
 
     /// Replaces the file in one step, because a second Ctrl-C ends the process at any time.
     fn save(&self) -> Result<(), Failure> {
-        let Some(best) = self.best() else {
+        let Some(best) = self.search.best() else {
+            // The search may have given up an earlier plan.
+            let _ = fs::remove_file(&self.path);
             return Ok(());
         };
         let plan = Plan {
-            description: format!("{}: {}.", self.describe(best), words(best).join("; ")),
-            ..self.plan_of(best)
+            description: format!("{}: {}.", self.describe(&best), words(&best).join("; ")),
+            count: Some(best.count),
+            ..self.plan_of(&best.faults)
         };
         let draft = self.path.with_extension("tmp");
         fs::write(&draft, plan.to_json())
@@ -272,18 +258,14 @@ impl Search<'_> {
             .map_err(|error| unwritable(&self.path, &error))
     }
 
-    fn describe(&self, best: &Candidate) -> String {
-        format!(
-            "Reproduced `{}` in {} of {}",
-            self.kind,
-            best.reproductions,
-            counted(best.runs, "run")
-        )
+    fn describe(&self, best: &Shrunk) -> String {
+        format!("Reproduced `{}` in {}", self.search.kind(), best.count)
     }
 
     fn publish(&self, seed: u64, original: &Path, started: Instant) -> Result<(), Failure> {
-        let best = self.best();
-        let (runs, elapsed) = (self.runs(), started.elapsed());
+        let best = self.search.best();
+        let best = best.as_ref();
+        let (runs, elapsed) = (self.search.runs(), started.elapsed());
         let effort = format!(
             "{} and {} s{}",
             counted(runs, "run"),
@@ -312,7 +294,7 @@ impl Search<'_> {
             }
             None => vec![format!(
                 "No plan reproduced `{}` in {effort}. The faults of seed {seed} are in {}",
-                self.kind,
+                self.search.kind(),
                 path.display()
             )],
         };
@@ -328,11 +310,12 @@ impl Search<'_> {
         lines.into_iter().for_each(warn);
         exit::print(json!({"shrunk": {
             "seed": seed,
-            "kind": self.kind,
+            "kind": self.search.kind(),
             "plan": best.map(|_| path.display().to_string()),
             "faults": best.map(words).unwrap_or_default(),
-            "reproductions": best.map_or(0, |best| best.reproductions),
-            "runs": best.map_or(0, |best| best.runs),
+            "reproductions": best.map_or(0, |best| best.count.reproductions),
+            "runs": best.map_or(0, |best| best.count.runs),
+            "is_starved": best.is_some_and(|best| best.count.is_starved),
             "total_runs": runs,
             "wall_ms": elapsed.as_millis() as u64,
             "is_complete": !self.is_stopped,
@@ -356,8 +339,8 @@ impl Drop for LastLines {
     }
 }
 
-fn words(candidate: &Candidate) -> Vec<String> {
-    candidate.faults.iter().map(ToString::to_string).collect()
+fn words(plan: &Shrunk) -> Vec<String> {
+    plan.faults.iter().map(ToString::to_string).collect()
 }
 
 fn write_trial(plan: &Plan) -> io::Result<TempDir> {

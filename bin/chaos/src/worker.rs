@@ -88,6 +88,11 @@ impl Worker {
     }
 }
 
+/// The option for a worker that is one of several, of which so many run at once.
+pub fn overlap(jobs: usize) -> OsString {
+    format!("--overlap={jobs}").into()
+}
+
 /// The exit code of a worker that has rejected its options, and has said why.
 pub fn rejection(status: ExitStatus) -> Option<u8> {
     status

@@ -24,7 +24,7 @@ pub fn validate(args: &Args) -> Result<(), Failure> {
     match Vec::from_iter(path.components().filter(|part| *part != Component::CurDir))[..] {
         [Component::Normal(_)] => Ok(()),
         _ => Err(Failure::usage(
-            "with --seeds, --shrink or an `isolated` plan, --processed must be a file name without a folder, so that each run has its own",
+            "with --seeds, --shrink, --repeat or an `isolated` plan, --processed must be a file name without a folder, so that each run has its own",
         )),
     }
 }
@@ -44,10 +44,37 @@ pub fn private(prefix: &str, parent: &Path) -> io::Result<TempDir> {
         .tempdir_in(parent)
 }
 
-fn mirror(args: &mut Args) -> io::Result<TempDir> {
+/// A copy of the current working folder, which [`enter`] has made.
+pub fn snapshot(args: &Args) -> Result<TempDir, Failure> {
+    let copied =
+        create(args).and_then(|folder| copy(Path::new("."), folder.path()).map(|()| folder));
+    copied.map_err(|error| Failure::failed(format_args!("cannot copy the working folder: {error}")))
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (kind, target) = (entry.file_type()?, to.join(entry.file_name()));
+        if kind.is_symlink() {
+            symlink(fs::read_link(entry.path())?, target)?;
+        } else if kind.is_dir() {
+            fs::create_dir(&target)?;
+            copy(&entry.path(), &target)?;
+        } else if kind.is_file() {
+            fs::copy(entry.path(), target)?;
+        }
+    }
+    Ok(())
+}
+
+fn create(args: &Args) -> io::Result<TempDir> {
     // A cancelled trial may not get to remove it, but the search removes the trial's folder.
     let parent = args.trial.clone().unwrap_or_else(env::temp_dir);
-    let folder = private("trialog-chaos-", &parent)?;
+    private("trialog-chaos-", &parent)
+}
+
+fn mirror(args: &mut Args) -> io::Result<TempDir> {
+    let folder = create(args)?;
     args.out = path::absolute(&args.out)?;
     args.junit = args.junit.as_deref().map(path::absolute).transpose()?;
     if let Some(file) = args.expected.as_mut().filter(|file| file.starts_with("..")) {

@@ -17,6 +17,7 @@ mod report;
 pub mod rule;
 mod run;
 pub mod shrink;
+mod starvation;
 #[cfg(test)]
 mod tests;
 mod transcript;
@@ -26,4 +27,5 @@ pub use history::Process;
 pub use recovery::RecoveryLimits;
 pub use report::Report;
 pub use run::{Output, Run, Settings};
+pub use starvation::{CpuSample, ThreadTimes};
 pub use transcript::Transcript;

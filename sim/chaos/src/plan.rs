@@ -13,6 +13,7 @@ use trialog_sim_env::plan::{Expect, FORMAT, Properties, parse_object};
 use trialog_sim_hosted::Topic;
 
 use crate::faults::{Anchor, Kind, Target, TimedFault};
+use crate::shrink::Count;
 
 /// The tail of a saved plan. The application gets new input for this long after the last fault.
 const SAVED_TAIL: Nanos = Nanos(2 * SECOND);
@@ -34,6 +35,8 @@ pub struct Plan {
     pub is_isolated: bool,
     /// The kind of finding that its faults have exposed in an earlier run.
     pub exposed: Option<String>,
+    /// How often they have reproduced it.
+    pub count: Option<Count>,
     /// Roles and hardware; null for the default.
     pub cluster: Value,
     /// Broker properties.
@@ -62,6 +65,7 @@ struct PlanFile {
     tail: Option<Nanos>,
     isolated: bool,
     exposed: Option<String>,
+    count: Option<Count>,
     cluster: Value,
     properties: BTreeMap<String, Value>,
     topics: Vec<TopicEntry>,
@@ -112,6 +116,7 @@ impl Plan {
             description: String::new(),
             seed: None,
             duration: None,
+            count: None,
             tail: Some(SAVED_TAIL),
             kinds: Some(BTreeSet::new()),
             faults,
@@ -143,6 +148,7 @@ impl Plan {
             ("tail", json!(self.tail)),
             ("isolated", json!(self.is_isolated)),
             ("exposed", json!(self.exposed)),
+            ("count", json!(self.count)),
         ];
         let defaults = [Value::Null, json!(false), json!(""), json!([]), json!({})];
         let fields = fields.iter().filter(|(_, value)| !defaults.contains(value));
@@ -166,6 +172,11 @@ impl std::str::FromStr for Plan {
             return Err(format!(
                 "format: this release reads only format {FORMAT}, not {format}"
             ));
+        }
+        if let Some(count) = file.count
+            && !(1..=count.runs).contains(&count.reproductions)
+        {
+            return Err("count: `reproductions` must be from 1 to `runs`".to_owned());
         }
         let racks = take_rack_names(&mut file.cluster);
         let topics = file
@@ -206,6 +217,7 @@ impl std::str::FromStr for Plan {
             tail: file.tail,
             is_isolated: file.isolated,
             exposed: file.exposed,
+            count: file.count,
             seed: file.seed,
             nodes: file.nodes,
             duration: file.duration,

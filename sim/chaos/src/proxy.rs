@@ -7,11 +7,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use trialog_sim_hosted::View;
 use trialog_wire::ids::{ConnId, NodeId};
 use trialog_wire::wire::{
-    self, ApiKey, FrameDecoder, FrameError, Message, Reader, RequestHeader, response_correlation_id,
+    self, ApiKey, ErrorCode, FrameDecoder, FrameError, Message, Reader, RequestHeader,
+    response_correlation_id,
 };
 
 use crate::endpoints::Endpoints;
-use crate::history::{Action, ClientNo, Exchange, History, Pending, Process};
+use crate::history::{Action, ClientNo, Exchange, Failure, History, Pending, Process, first_error};
 
 /// One connection. The history sees requests when the application sends them, and responses when it receives them.
 #[derive(Debug)]
@@ -24,6 +25,8 @@ pub struct Connection {
     pub requests: FrameDecoder,
     pub responses: FrameDecoder,
     in_flight: VecDeque<InFlight>,
+    /// The correlation id, API and version of every request that awaits its response.
+    awaited: VecDeque<(i32, ApiKey, i16)>,
     pub endpoints: Endpoints,
     /// A request that waits for the end of a failover. The later ones wait behind it.
     pub held: Option<Bytes>,
@@ -82,6 +85,7 @@ impl Connection {
             requests: FrameDecoder::new(request_bytes_max),
             responses: FrameDecoder::new(u32::MAX),
             in_flight: VecDeque::new(),
+            awaited: VecDeque::new(),
             endpoints: Endpoints::default(),
             held: None,
             is_abandoned: false,
@@ -125,8 +129,13 @@ impl Connection {
             version: header.version,
         };
         let first_attempt = history.sends.attempts.len();
-        let (action, pending) = history.on_request(&exchange, header.api, body.clone())?;
-        let gets_response = pending.is_some() || action != Some(Action::Write);
+        let observed = history.on_request(&exchange, header.api, body.clone());
+        let gets_response = !matches!(observed, Some((Some(Action::Write), None)));
+        if gets_response {
+            self.awaited
+                .push_back((header.correlation_id, header.api, header.version));
+        }
+        let (action, pending) = observed?;
         if let Some(pending) = pending {
             self.in_flight.push_back(InFlight {
                 correlation_id: header.correlation_id,
@@ -196,17 +205,38 @@ impl Connection {
             }
             history.on_response(&exchange, request.pending, frame.clone());
         }
+        if let Some((_, api, version)) = self.awaited.pop_front_if(|request| Some(request.0) == id)
+            && let Some(code) = first_error(api, version, &frame)
+        {
+            self.note_failure(now, api, Some(code), history);
+        }
         let translated = self.endpoints.translate(&frame);
         Ok(Some(translated.unwrap_or_else(|| with_length(&frame))))
     }
 
     pub fn on_close(self, now: u64, history: &mut History) {
+        if let Some(&(_, api, _)) = self.awaited.front() {
+            self.note_failure(now, api, None, history);
+        }
         if let Some(client) = self.client {
             history.on_disconnect(
                 now,
                 client,
                 self.in_flight.into_iter().map(|request| request.pending),
             );
+        }
+    }
+
+    fn note_failure(&self, at: u64, api: ApiKey, code: Option<ErrorCode>, history: &mut History) {
+        if let Some(client) = self.client.filter(|_| !self.is_abandoned) {
+            let node = self.node;
+            let failure = Failure {
+                at,
+                node,
+                api,
+                code,
+            };
+            history.clients.on_failure(client, failure);
         }
     }
 }

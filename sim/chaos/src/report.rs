@@ -1,6 +1,6 @@
 //! The result of a run, and its HTML page.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use trialog_sim_base::Verdict;
@@ -43,6 +43,10 @@ pub struct Report {
     pub planned: Vec<String>,
     /// How many of those came only after their deadlines.
     pub late_faults: usize,
+    /// The conditions of those faults that never held, in words.
+    pub unmet_conditions: BTreeSet<&'static str>,
+    /// If the run was starved: the longest time for which other work kept it from the CPU.
+    pub starved_for: Option<u64>,
     /// The run has waited for all of the application's time to catch up.
     pub has_used_all_recovery: bool,
     /// The name of the application's command.
@@ -124,28 +128,28 @@ impl Report {
         saved.map(|fault| *fault).collect()
     }
 
-    /// The indexes of the faults that most likely exposed the violation, or another finding of its
-    /// kind. Those on the path of a record come first.
+    /// The indexes of the faults that may have exposed a finding of this kind. Those that it names
+    /// for its first record come first, and those that are only on that record's path last.
     #[must_use]
-    pub fn suspects(&self) -> Vec<usize> {
-        let kind = self.violation().map(|finding| finding.kind);
-        let findings = self.findings.iter();
-        let findings = findings.filter(|finding| Some(finding.kind) == kind);
-        let is_on_path = |fault: &Injected| {
+    pub fn suspects(&self, kind: &str) -> Vec<usize> {
+        let rank = |fault: &Injected, finding: &Finding| {
             let at_ms = Some(fault.at_ns / MILLISECOND);
-            let mut steps = findings.clone().flat_map(|finding| &finding.path);
-            steps.any(|step| step.at_ms == at_ms && step.text == fault.description)
+            let mut steps = finding.path.iter();
+            let focus = finding.focus.as_ref();
+            let signs = [
+                focus.is_some_and(|focus| focus.fault.as_ref() == Some(fault)),
+                finding.faults.contains(fault),
+                steps.any(|step| step.at_ms == at_ms && step.text == fault.description),
+            ];
+            signs.into_iter().position(|applies| applies)
         };
-        let is_suspect = |index: &usize| {
-            let fault = &self.faults[*index];
-            is_on_path(fault)
-                || findings
-                    .clone()
-                    .any(|finding| finding.faults.contains(fault))
-        };
-        let mut suspects = Vec::from_iter((0..self.faults.len()).filter(is_suspect));
-        suspects.sort_by_key(|index| !is_on_path(&self.faults[*index]));
-        suspects
+        let suspects = self.faults.iter().enumerate().filter_map(|(index, fault)| {
+            let findings = self.findings.iter().filter(|finding| finding.kind == kind);
+            let ranks = findings.filter_map(|finding| rank(fault, finding));
+            Some((ranks.min()?, index))
+        });
+        let suspects = BTreeSet::from_iter(suspects);
+        suspects.into_iter().map(|(_, index)| index).collect()
     }
 
     /// The number of faults of each kind.

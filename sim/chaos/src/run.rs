@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use trialog_base::collect::set_of;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_hosted::{Hosted, Layout, Setup, Topic};
 use trialog_sim_machine::Incarnation;
@@ -21,7 +22,8 @@ use trialog_wire::ids::ConnId;
 
 use crate::evictions::Evictions;
 use crate::faults::{
-    Disruption, Effects, Hits, Injected, Injector, Readiness, Schedule, Script, Selection,
+    Condition, Disruption, Effects, Hits, Injected, Injector, Readiness, Schedule, Script,
+    Selection,
 };
 use crate::feed::Feeder;
 use crate::history::{History, Id, Labeling, Process};
@@ -30,6 +32,7 @@ use crate::proxy::Connection;
 use crate::recovery::{Recovery, RecoveryLimits};
 use crate::report::{Report, Timeline, lanes};
 use crate::rule::{Check, Feed, IdField, Origin, OutputChecks, Rule};
+use crate::starvation::{CpuSample, Starvation};
 use crate::verdict::{Cause, CheckOutcome, Ending, Evidence, Finding, Scope};
 use anchors::Counts;
 use in_test::Test;
@@ -118,6 +121,7 @@ pub struct Run {
     evictions: Evictions,
     feeder: Option<Feeder>,
     timeline: Timeline,
+    starvation: Starvation,
     /// The last run of the user's check, and when it ended.
     check: Option<(CheckOutcome, u64)>,
     /// When the cluster is repaired, if that is due.
@@ -227,6 +231,7 @@ impl Run {
             injector: Injector::default(),
             evictions: Evictions::default(),
             timeline: Timeline::default(),
+            starvation: Starvation::default(),
             check: None,
             outputs: Vec::new(),
         };
@@ -321,6 +326,20 @@ impl Run {
         let (id, now) = (Id::of(id), self.now());
         self.history.processed.push(id);
         self.history.processed_at.entry(id).or_insert(now);
+        let listed_at = self.history.listed_at.last().copied().unwrap_or(0);
+        self.history.unlisted_at.entry(id).or_insert(listed_at);
+    }
+
+    /// The run has all processed ids of a reading that began at `read_at`.
+    pub fn on_processed_read(&mut self, read_at: u64) {
+        self.history.listed_at.insert(read_at);
+    }
+
+    /// The driver has measured the load. Once the application is being stopped, it no longer matters.
+    pub fn on_cpu_sample(&mut self, sample: &CpuSample) {
+        if !self.history.clients.is_stopping {
+            self.starvation.add(sample);
+        }
     }
 
     /// Forgets the processed ids, because a complete list follows.
@@ -450,6 +469,8 @@ impl Run {
             faults: self.faults().to_vec(),
             planned: self.describe_planned_faults(),
             late_faults: self.script.late,
+            unmet_conditions: set_of(self.script.unmet_conditions().map(Condition::describe)),
+            starved_for: self.starvation.delay(),
             has_used_all_recovery: waited_until.saturating_sub(cutoff)
                 >= self.settings.recovery.timeout,
             rule: self.settings.rule.as_ref().map(Rule::to_string),

@@ -53,12 +53,21 @@ fn a_loss_of_kcat_is_found_shrunk_and_replayed_until_it_is_fixed() {
         |(code, out): (Option<i32>, String)| code == Some(1) && out.contains("VIOLATED lost");
     std::thread::scope(|scope| {
         scope.spawn(|| {
+            let fixed = fixed.replace("--plan", "--repeat 2 --jobs 2 --plan");
             let (code, out) = shell(home.path(), &format!("{producer}\n{fixed}"));
-            assert!(code == Some(0) && out.contains("injected: "), "{out}");
+            let lines = [
+                "injected: ",
+                "2 replays: 2 passed",
+                "had reproduced its finding",
+            ];
+            assert!(
+                code == Some(0) && lines.iter().all(|line| out.contains(line)),
+                "{out}"
+            );
         });
-        // The plan need not reproduce in every run.
+        // A single command hides the bug in up to 1 % of the cases.
         assert!(
-            (0..4).any(|_| is_lost(shell(home.path(), printed))),
+            (0..2).any(|_| is_lost(shell(home.path(), printed))),
             "{out}"
         );
     });
@@ -89,6 +98,25 @@ fn an_isolated_plan_leaves_only_its_results_in_the_folder() {
         code == Some(0) && out.starts_with("2 chaos-runs junit.xml plan chaos-runs/seed-"),
         "{out}"
     );
+}
+
+#[test]
+fn a_plan_with_a_count_is_repeated_until_a_run_does_not_pass() {
+    let home = tempfile::tempdir().expect("a directory");
+    let count = r#""count": {"reproductions": 5, "runs": 10},"#;
+    for (count, option, expected) in [
+        (count, "", "up to 10 times"),
+        (count, "--repeat 3", "up to 3 times"),
+        (count, "--seed 4", "1 replay: 1 violated (4)"),
+        ("", "", "Replay the cluster's side"),
+    ] {
+        let script = format!(
+            r#"echo '{{{count} "nodes": 1, "tail": "1s", "faults": [{{"kind": "lost-response"}}]}}' > plan
+            trialog chaos --plan plan {option} -- false 2>&1"#
+        );
+        let (code, out) = shell(home.path(), &script);
+        assert!(code == Some(1) && out.contains(expected), "{out}");
+    }
 }
 
 #[test]

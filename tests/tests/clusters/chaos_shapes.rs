@@ -252,6 +252,26 @@ fn kcat_gets_the_verdict_of_the_users_check() {
 
 #[test]
 #[ignore = "needs kcat"]
+fn kcat_runs_that_share_their_results_are_inconclusive() {
+    // Both runs start before either has a result.
+    let run = |option: &str, file: &str| {
+        let option = option.replace("FILE", file);
+        format!(
+            "--seeds 1..2 --jobs 2 --input a --match value --duration 1s {option} -- sh -c 'seq 3 | kcat -P -b $KAFKA_BOOTSTRAP_SERVERS -t a; touch bin/$TRIALOG_SEED; until [ -e bin/1 -a -e bin/2 ]; do sleep 0.1; done; seq 3 >>{file}' >out; grep -c 'share their results' out"
+        )
+    };
+    let list = "--processed-command 'cat FILE'";
+    let check = "--check-command 'sort -u FILE >seen; sort | cmp - seen'";
+    check_all(&[
+        (&run(list, "bin/ids"), 0, "2\n"),
+        (&run(check, "bin/ids"), 0, "2\n"),
+        (&run(list, "bin/ids-$TRIALOG_SEED"), 1, "0\n"),
+        (&run(check, "ids"), 1, "0\n"),
+    ]);
+}
+
+#[test]
+#[ignore = "needs kcat"]
 fn kcat_logs_in_or_learns_why_not() {
     let login = |users: &str, mechanism: &str| {
         format!(

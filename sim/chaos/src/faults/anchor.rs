@@ -226,7 +226,7 @@ impl Anchor {
 }
 
 impl Condition {
-    fn describe(self) -> &'static str {
+    pub(crate) fn describe(self) -> &'static str {
         match self {
             Condition::AtWork => "the instance is at work",
             Condition::CommittedWithoutResult => "a committed record has no result",

@@ -73,6 +73,8 @@ struct Entry {
     has_seen_record: bool,
     /// When only its condition was first lacking.
     ready_at: Option<u64>,
+    /// Its condition has held at a matching request.
+    has_held: bool,
     state: State,
 }
 
@@ -107,6 +109,7 @@ impl Script {
             count: 0,
             has_seen_record: false,
             ready_at: None,
+            has_held: false,
             state: State::Waiting,
         });
         FaultId(self.entries.len() - 1)
@@ -241,7 +244,15 @@ impl Script {
         pending.map(|entry| &entry.written)
     }
 
-    /// The others, without the disarmed ones.
+    /// The conditions that never held, although their faults came.
+    pub fn unmet_conditions(&self) -> impl Iterator<Item = Condition> {
+        let entries = self.entries.iter();
+        entries
+            .filter(|entry| matches!(entry.state, State::Injected(..)) && !entry.has_held)
+            .filter_map(|entry| entry.written.on.as_ref()?.condition)
+    }
+
+    /// The injected faults.
     pub fn injected(&self) -> impl Iterator<Item = (&TimedFault, &Injected)> {
         self.entries.iter().filter_map(|entry| match &entry.state {
             State::Injected(injected, _) => Some((&entry.written, &**injected)),
@@ -290,11 +301,13 @@ impl Entry {
         };
         let Anchor { nth, deadline, .. } = *anchor;
         let is_match = anchor.matches(kind, request);
-        if is_match && self.has_seen_record && nth.is_none_or(|nth| nth.get() <= self.count) {
-            if anchor
+        let is_met = is_match
+            && anchor
                 .condition
-                .is_none_or(|condition| holds(kind, condition))
-            {
+                .is_none_or(|condition| holds(kind, condition));
+        self.has_held |= is_met;
+        if is_match && self.has_seen_record && nth.is_none_or(|nth| nth.get() <= self.count) {
+            if is_met {
                 return Some(Fit::Exact);
             }
             self.ready_at.get_or_insert(now);

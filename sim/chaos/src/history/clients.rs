@@ -6,7 +6,7 @@ use std::ops::Index;
 use trialog_sim_base::clock::SECOND;
 use trialog_wire::wire::{ApiKey, Reader};
 
-use super::Exchange;
+use super::{Exchange, Failure};
 use crate::library::{Library, Signs, Software};
 
 /// One start of one instance of the application.
@@ -45,6 +45,8 @@ pub struct Client {
     pub is_terminated: bool,
     /// By the second of the run.
     pub activity: BTreeMap<u64, Activity>,
+    /// Its last error for each API key, and (`None`) its last request without a response.
+    failures: BTreeMap<Option<i16>, Failure>,
     members: BTreeSet<Member>,
     signs: Signs,
 }
@@ -137,6 +139,25 @@ impl Clients {
             .entry(now / SECOND)
             .or_insert(activity);
         *noted = activity.max(*noted);
+    }
+
+    pub fn on_failure(&mut self, client: ClientNo, failure: Failure) {
+        if !self.is_stopping {
+            let key = failure.code.map(|_| failure.api.code());
+            self.list[client.0].failures.insert(key, failure);
+        }
+    }
+
+    /// The last failures of a client in the last process of its instance that had any. Heartbeats
+    /// go on failing in the background, and must not hide the error that the application has seen.
+    pub fn last_failures(&self, client: ClientNo) -> impl Iterator<Item = Failure> {
+        let mut processes = self
+            .list
+            .iter()
+            .filter(|other| other.name == self[client].name);
+        let last = processes.rfind(|other| !other.failures.is_empty());
+        last.into_iter()
+            .flat_map(|client| client.failures.values().copied())
     }
 
     pub(super) fn on_heartbeat(&mut self, client: ClientNo, member: Member) {

@@ -4,6 +4,7 @@
 
 mod clients;
 mod digest;
+mod errors;
 mod expected;
 mod further_ids;
 mod id_texts;
@@ -15,7 +16,7 @@ mod responses;
 mod sends;
 mod shares;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use trialog_sim_hosted::View;
@@ -24,6 +25,7 @@ use trialog_wire::ids::{NodeId, Uuid};
 use crate::rule::IdField;
 pub use clients::{Activity, ClientNo, Clients, Member, Process, Protocol};
 pub use digest::{Digest, Id};
+pub use errors::{Failure, first_error};
 pub use expected::{Entry, Expected};
 pub use labels::{Label, Labeling};
 pub use logs::{Located, Log, Logs, Partition, Status, Stored};
@@ -45,6 +47,10 @@ pub struct History {
     pub processed: Vec<Id>,
     /// When each of them was first read.
     pub processed_at: BTreeMap<Id, u64>,
+    /// The start of each complete reading of that list.
+    pub listed_at: BTreeSet<u64>,
+    /// For each processed id, the start of the last reading that lacked it.
+    pub unlisted_at: BTreeMap<Id, u64>,
     pub expected: Expected,
     /// A client has looked up the end of a log, as with `auto.offset.reset=latest`.
     pub has_listed_latest: bool,

@@ -9,13 +9,17 @@
 //! 3. A candidate's first reproduction adds its reductions. Its second failure adds its variations.
 //! 4. When nothing is left to try, the best candidate is chosen, and gets a full tally.
 //!
-//! It starts no run itself.
+//! It starts no run itself. [`Search`] decides which runs it may rely on, and counts its result.
 
 mod candidates;
+mod count;
+mod search;
 #[cfg(test)]
 mod tests;
 
 use crate::faults::TimedFault;
+pub use count::Count;
+pub use search::{Job, JobResult, Search, Setup, Shrunk, Target};
 
 /// The runs of a full tally.
 const RUNS: usize = 10;
@@ -31,13 +35,13 @@ const SEQUENTIAL_RESULTS_MAX: usize = 30;
 
 /// A plan that the search has tried or will try.
 #[derive(Clone, Debug)]
-pub struct Candidate {
+struct Candidate {
     /// Its faults, in the order of their times.
-    pub faults: Vec<TimedFault>,
+    faults: Vec<TimedFault>,
     /// Its completed runs.
-    pub runs: usize,
+    runs: usize,
     /// Those that had the same kind of finding.
-    pub reproductions: usize,
+    reproductions: usize,
     running: usize,
     /// It is given up after so many runs without a reproduction.
     tries: usize,
@@ -60,11 +64,11 @@ enum Derivation {
 
 /// Identifies a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CandidateId(usize);
+struct CandidateId(usize);
 
 /// The result of one run of a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trial {
+enum Trial {
     /// The same kind of finding has returned.
     Reproduced,
     /// The same, although no fault met its anchor before the deadline.
@@ -77,26 +81,22 @@ pub enum Trial {
 
 /// The state of the search.
 #[derive(Debug)]
-pub struct Shrinker {
+struct Shrinker {
     original: Vec<TimedFault>,
     candidates: Vec<Candidate>,
     is_sequential: bool,
-    /// The runs of a full tally.
-    tally_runs: usize,
     /// The search has ended with this candidate, which only completes its tally.
     chosen: Option<usize>,
 }
 
 impl Shrinker {
     /// `suspects` are indexes into `faults`, the most likely first. Up to `jobs` runs overlap.
-    #[must_use]
-    pub fn new(faults: Vec<TimedFault>, suspects: &[usize], jobs: usize) -> Shrinker {
+    fn new(faults: Vec<TimedFault>, suspects: &[usize], jobs: usize) -> Shrinker {
         let initial = candidates::initial(&faults, suspects, jobs);
         let mut shrinker = Shrinker {
             original: faults,
             candidates: Vec::new(),
             is_sequential: jobs == 1,
-            tally_runs: RUNS,
             chosen: None,
         };
         for (lineage, (faults, tries)) in initial.into_iter().enumerate() {
@@ -105,20 +105,8 @@ impl Shrinker {
         shrinker
     }
 
-    /// Searches nothing, and only runs `faults` once in each job, but at least twice.
-    #[must_use]
-    pub fn recounting(faults: Vec<TimedFault>, jobs: usize) -> Shrinker {
-        Shrinker {
-            candidates: vec![Candidate::new(faults.clone(), 1, 0)],
-            original: faults,
-            is_sequential: false,
-            tally_runs: jobs.clamp(1 + FAILURES_MAX, RUNS),
-            chosen: Some(0),
-        }
-    }
-
     /// The candidate for a free job. The search is over if there is none while no run is in progress.
-    pub fn start_next(&mut self) -> Option<CandidateId> {
+    fn start_next(&mut self) -> Option<CandidateId> {
         if self.chosen.is_none() && self.is_exhausted() {
             self.chosen = self.best_index();
         }
@@ -132,7 +120,7 @@ impl Shrinker {
     }
 
     /// A run of [`Shrinker::start_next`] has ended.
-    pub fn on_result(&mut self, CandidateId(index): CandidateId, trial: Trial) {
+    fn on_result(&mut self, CandidateId(index): CandidateId, trial: Trial) {
         let candidate = &mut self.candidates[index];
         let was_unreliable = candidate.is_unreliable();
         candidate.running -= 1;
@@ -170,8 +158,7 @@ impl Shrinker {
     }
 
     /// Whether a run in progress can still change the result.
-    #[must_use]
-    pub fn is_needed(&self, CandidateId(index): CandidateId) -> bool {
+    fn is_needed(&self, CandidateId(index): CandidateId) -> bool {
         match (self.chosen, self.leader()) {
             (Some(chosen), _) => index == chosen,
             (None, Some(leader)) => self.preference(index) <= self.preference(leader),
@@ -180,21 +167,18 @@ impl Shrinker {
     }
 
     /// A candidate and its tally.
-    #[must_use]
-    pub fn candidate(&self, CandidateId(index): CandidateId) -> &Candidate {
+    fn candidate(&self, CandidateId(index): CandidateId) -> &Candidate {
         &self.candidates[index]
     }
 
     /// The result so far. `None` until a candidate has reproduced.
-    #[must_use]
-    pub fn best(&self) -> Option<&Candidate> {
+    fn best(&self) -> Option<&Candidate> {
         let best = &self.candidates[self.chosen.or_else(|| self.best_index())?];
         (best.reproductions > 0).then_some(best)
     }
 
     /// The completed runs of all candidates.
-    #[must_use]
-    pub fn runs(&self) -> usize {
+    fn runs(&self) -> usize {
         self.candidates.iter().map(|candidate| candidate.runs).sum()
     }
 
@@ -250,7 +234,7 @@ impl Shrinker {
         let runs = if self.is_sequential && is_flawless {
             SEQUENTIAL_RUNS
         } else {
-            self.tally_runs
+            RUNS
         };
         candidate.runs + candidate.running < runs
     }
@@ -292,6 +276,14 @@ impl Candidate {
             tries,
             lineage,
             derivation: Derivation::Reduction,
+        }
+    }
+
+    fn count(&self) -> Count {
+        Count {
+            reproductions: self.reproductions,
+            runs: self.runs,
+            is_starved: false,
         }
     }
 

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use serde_json::json;
 use trialog_sim_base::clock::SECOND;
 
-use super::{Candidate, Shrinker, Trial};
+use super::{Candidate, Count, Job, JobResult, Search, Setup, Shrinker, Target, Trial};
 use crate::faults::{Condition, Disruption, Kind, TimedFault};
-use crate::plan::parse_fault;
+use crate::plan::{Plan, parse_fault};
 
 const KILL: Kind = Kind::Instance(Disruption::Kill);
 
@@ -179,19 +179,136 @@ fn a_condition_is_dropped_only_if_the_finding_returns_without_it() {
     }
 }
 
-#[test]
-fn a_recount_runs_one_plan_once_in_each_job() {
-    for (jobs, trial, tally) in [
-        (8, Trial::Reproduced, Some((8, 8))),
-        (1, Trial::ReproducedLate, Some((2, 2))),
-        (8, Trial::NotReproduced, None),
-    ] {
-        let mut shrinker = Shrinker::recounting(original(), jobs);
-        while let Some(id) = shrinker.start_next() {
-            assert_eq!(shrinker.candidate(id).faults, original());
-            shrinker.on_result(id, trial);
-        }
-        let best = shrinker.best();
-        assert_eq!(best.map(|best| (best.reproductions, best.runs)), tally);
+fn setup() -> Setup {
+    Setup {
+        faults: original(),
+        target: target("missing", 13),
+        is_target_chosen: false,
+        fallbacks: Vec::new(),
+        jobs: 8,
+        is_recovery_long: false,
     }
+}
+
+fn target(kind: &str, suspect: usize) -> Target {
+    Target {
+        kind: kind.to_owned(),
+        suspects: vec![suspect],
+    }
+}
+
+/// Runs a search to its end. `run` gets the number of runs in progress too.
+fn search(setup: Setup, run: impl Fn(&Job, usize) -> JobResult) -> Search {
+    let mut search = Search::new(setup);
+    let mut running = VecDeque::new();
+    loop {
+        running.extend(std::iter::from_fn(|| search.start_next()));
+        let load = running.len();
+        let Some(job) = running.pop_front() else {
+            return search;
+        };
+        let result = search.is_needed(&job).then(|| run(&job, load));
+        search.on_ended(&job, result.as_ref());
+    }
+}
+
+fn result(kinds: &[(&str, bool)], is_starved: bool) -> JobResult {
+    let found = kinds.iter().filter(|(_, is_found)| *is_found);
+    JobResult {
+        kinds: found.map(|(kind, _)| (*kind).to_owned()).collect(),
+        is_late: false,
+        is_starved,
+    }
+}
+
+/// The number of its faults, and its count.
+fn summary(search: &Search) -> (usize, String) {
+    let best = search.best().unwrap();
+    (best.faults.len(), best.count.to_string())
+}
+
+#[test]
+fn a_fault_for_which_the_load_stands_in_is_kept() {
+    for (calm_jobs, expected) in [
+        (8, (2, "10 of 10 runs")),
+        (2, (2, "10 of 10 runs")),
+        (1, (2, "5 of 5 runs")),
+        (0, (1, "(unreliable: the machine was overloaded)")),
+    ] {
+        let search = search(setup(), |job, load| {
+            let is_starved = load > calm_jobs;
+            let has_outage = is_starved || count(&job.faults, Kind::LeaderCrash) > 0;
+            let is_found = has_outage && count(&job.faults, KILL) > 0;
+            result(&[("missing", is_found)], is_starved)
+        });
+        let (faults, count) = summary(&search);
+        assert!(
+            faults == expected.0 && count.ends_with(expected.1),
+            "{calm_jobs}: {faults}, {count}"
+        );
+    }
+}
+
+#[test]
+fn a_finding_of_the_short_recovery_alone_gives_no_plan() {
+    let setup = Setup {
+        is_recovery_long: true,
+        ..setup()
+    };
+    let slow = |job: &Job, _| result(&[("missing", job.has_short_recovery)], false);
+    assert!(search(setup.clone(), slow).best().is_none());
+    let faulty = |_: &Job, _| result(&[("missing", true)], false);
+    assert_eq!(summary(&search(setup, faulty)), (1, "8 of 8 runs".into()));
+}
+
+#[test]
+fn a_target_gives_way_to_a_kind_that_returns() {
+    for (is_target_chosen, stalls, kind, runs_max) in [
+        (false, true, "missing", 35),
+        (true, true, "stalled", 150),
+        (true, false, "missing", 45),
+    ] {
+        let setup = Setup {
+            target: target("stalled", 5),
+            fallbacks: vec![target("lost", 0), target("missing", 13)],
+            is_target_chosen,
+            ..setup()
+        };
+        let search = search(setup, |job, _| {
+            let has_kill = count(&job.faults, KILL) > 0;
+            let has_rebalance = count(&job.faults, Kind::ForcedRebalance) > 0;
+            let is_stalled = stalls && has_kill && has_rebalance;
+            let is_missing = has_kill || count(&job.faults, Kind::LeaderCrash) > 0 || has_rebalance;
+            result(&[("stalled", is_stalled), ("missing", is_missing)], false)
+        });
+        assert_eq!(search.kind(), kind);
+        assert_eq!(summary(&search).1, "10 of 10 runs");
+        assert!(search.runs() <= runs_max, "{}", search.runs());
+    }
+}
+
+#[test]
+fn a_plan_keeps_its_count_which_sets_the_number_of_replays() {
+    for (reproductions, runs, is_starved, replays) in [
+        (10, 10, false, 3),
+        (5, 5, false, 4),
+        (5, 10, false, 10),
+        (1, 10, false, 20),
+        (10, 10, true, 20),
+    ] {
+        let count = Count {
+            reproductions,
+            runs,
+            is_starved,
+        };
+        let saved = Plan {
+            count: Some(count),
+            ..Plan::default().with_only(original())
+        };
+        let plan: Plan = saved.to_json().parse().unwrap();
+        assert_eq!((plan.count, count.replays()), (Some(count), replays));
+        assert_eq!(plan.with_only(original()).count, None);
+    }
+    let impossible = r#"{"count": {"reproductions": 3, "runs": 2}}"#.parse::<Plan>();
+    assert!(impossible.unwrap_err().starts_with("count: "));
 }

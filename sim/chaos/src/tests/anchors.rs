@@ -150,7 +150,8 @@ fn a_kill_waits_for_its_condition_and_saves_it() {
         assert!(client.run.faults().is_empty());
         client.commit(offset);
         assert!(count_until_fault(&mut client, |client| client.fetch(6)) < 4);
-        assert!(saved(&client.finish()).contains(condition));
+        let report = client.finish();
+        assert!(saved(&report).contains(condition) && report.unmet_conditions.is_empty());
     }
 }
 
@@ -179,6 +180,7 @@ fn a_corrected_application_gets_its_fault_after_the_deadline() {
         let report = client.finish();
         assert_eq!(report.verdict(), Verdict::Passed, "{:?}", report.lacking);
         assert_eq!(report.late_faults, 1);
+        assert_eq!(report.unmet_conditions.len(), 1);
         assert!(report.planned[0].ends_with(reason), "{:?}", report.planned);
     }
 }
@@ -260,7 +262,7 @@ fn a_saved_plan_repeats_the_faults_and_ends_soon_after_the_last() {
     let (_, first) = run(random.clone());
     assert!(first.faults.len() > 3 && causes(&first).contains(&Cause::AcksOne));
     assert_eq!(
-        first.faults[first.suspects()[0]],
+        first.faults[first.suspects(first.findings[0].kind)[0]],
         first.findings[0].faults[0]
     );
     let text = saved(&first);

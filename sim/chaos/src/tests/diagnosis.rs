@@ -283,7 +283,8 @@ fn split(letters: &str) -> Vec<&str> {
 
 /// A line of the first finding.
 pub(super) fn detail(report: &Report, label: &str) -> String {
-    let mut details = report.findings[0].details().into_iter();
+    let finding = &report.findings[0];
+    let mut details = finding.observations().into_iter().chain(finding.guesses());
     details
         .find(|detail| detail.0 == label)
         .unwrap_or_default()

@@ -2,6 +2,7 @@
 
 mod handovers;
 mod joins;
+mod zombies;
 
 use std::collections::BTreeMap;
 
@@ -170,6 +171,11 @@ impl<'r, 'a> Blame<'r, 'a> {
                 };
                 let mut diagnosis = cause.into();
                 let mut suspect = self.suspect(case, &trail, 0, &mut diagnosis);
+                if cause == Cause::ExternalEffect && trail.count == 1 {
+                    diagnosis = Cause::EffectRepeatedInProcess.into();
+                } else if cause == Cause::ExternalEffect {
+                    diagnosis = self.zombie(case, &mut suspect).unwrap_or(diagnosis);
+                }
                 let others = case
                     .hops
                     .iter()

@@ -86,6 +86,14 @@ impl Cause {
         Cause::RepeatedAfterRewind,
     ];
 
+    /// A client has stopped making progress.
+    pub(crate) const STALLS: [Cause; 4] = [
+        Cause::StalledGroup,
+        Cause::StalledByRewind,
+        Cause::NotProcessed,
+        Cause::EndlessRewind,
+    ];
+
     /// The consequences of wrong sequence numbers.
     pub(crate) const WRONG_SEQUENCES: [Cause; 6] = [
         Cause::ReusedSequence,
@@ -283,9 +291,15 @@ causes! {
     RepeatedTransaction "repeated" [Application]: "processed {} more than once",
         "A transaction was committed with records from before a rebalance, or was repeated after a commit had timed out.",
         "Abort the transaction when partitions are revoked. After a timeout, retry the commit itself.";
+    Zombie "repeated" [Application]: "was paused with {}, which then got a second result",
+        "The paused instance went on after it had lost the partition, and stored its result beside that of the new owner. A stored offset does not stop it, because it had read that offset before.",
+        "Fence the old owner in the store: in the transaction of each result, advance the offset only if it still has the value that this instance has read, and roll back otherwise. A unique constraint on the id, or an idempotency key, also rejects the second result.";
     ExternalEffect "repeated" [Application]: "processed {} more than once",
         "After a restart or a rebalance, a consumer repeats the records since its last saved offset. No Kafka transaction covers a file, a database or a share group.",
-        "Store each record's id or offset together with its result, and skip the records that you already have.";
+        "Store each record's id or offset together with its result, and skip the records that you already have. Let the store enforce that, as with a unique constraint, so that it also fences an instance that was paused.";
+    EffectRepeatedInProcess "repeated" [Application]: "has several results for {} that it received once",
+        "Kafka did not deliver these records again. The application repeated their effect itself, usually in a retry of a call that had succeeded although it reported an error or timed out.",
+        "Give each call an idempotency key, or the results a unique constraint on the id, so that a retry has no second effect.";
     OutputWrittenTwice "repeated" [Setting, Application, Library]: "has several results for {} that it received once",
         "The output was written again, by a retry or by the application.",
         "Remove the cause of any duplicated records first. Otherwise, look for code that sends an output twice.";

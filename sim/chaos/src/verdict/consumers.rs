@@ -176,7 +176,8 @@ fn unconsumed<'a>(evidence: &Evidence<'a>) -> Vec<Unconsumed<'a>> {
                     .deliveries
                     .iter()
                     .map(|delivery| delivery.client)
-                    .rfind(|client| group.readers.contains(client));
+                    .rfind(|client| group.readers.contains(client))
+                    .or(group.readers.last().copied());
                 unconsumed.extend(due(reached).map(|record| Unconsumed {
                     client,
                     log,

@@ -22,7 +22,7 @@ const LISTED_MAX: usize = 3;
 const IDS_MAX: usize = 1000;
 const IDS_LISTED_MAX: usize = 10;
 /// Clients notice the end of a fault within this time.
-const AFTERMATH: u64 = SECOND;
+pub const AFTERMATH: u64 = SECOND;
 
 /// One problem of one client. These are its fields in JSON.
 #[derive(Clone, Debug, Serialize)]
@@ -179,6 +179,7 @@ impl<'a> Findings<'a> {
         let narrowed = offset.and_then(|offset| self.habits.narrow(diagnosis.cause, log, offset));
         let id_texts = &self.evidence.history.logs.id_texts;
         let id = offset.and_then(|offset| id_texts.get(&log.get(offset)?.digest));
+        let stalled = offset.filter(|_| diagnosis.cause == Cause::StalledGroup);
         self.insert(
             narrowed.unwrap_or(diagnosis),
             client,
@@ -189,7 +190,7 @@ impl<'a> Findings<'a> {
                 subject: Subject::Stored,
             },
             occasion,
-            Vec::new,
+            || stalled.map_or_else(Vec::new, |offset| path::of_unconsumed(log, offset)),
         );
     }
 
@@ -314,9 +315,10 @@ impl<'a> Findings<'a> {
             let partition = record.location.to_owned();
             draft.client = client;
             draft.path = path();
-            if let Some(index) = fault {
-                path::insert_fault(&mut draft.path, &faults[index]);
+            if let Some(client) = client.filter(|_| Cause::STALLS.contains(&diagnosis.cause)) {
+                path::insert_failures(&mut draft.path, history, client);
             }
+            path::insert_faults(&mut draft.path, faults, fault.map(|index| &faults[index]));
             draft.evidence = diagnosis
                 .evidence
                 .map(|text| format!("{partition}: {text}"));
@@ -524,9 +526,18 @@ impl Finding {
         })
     }
 
-    /// The lines below its message, each with a label.
+    /// The lines below its message, each with a label. A guess says that it is one.
+    pub(crate) fn details(&self) -> Vec<(&'static str, String)> {
+        let guesses = self.guesses().into_iter().map(|(label, text)| match label {
+            "fault" | "culprit" | "cause" => (label, format!("(guessed) {text}")),
+            _ => (label, text),
+        });
+        self.observations().into_iter().chain(guesses).collect()
+    }
+
+    /// The lines with what the run has seen, each with a label.
     #[must_use]
-    pub fn details(&self) -> Vec<(&'static str, String)> {
+    pub fn observations(&self) -> Vec<(&'static str, String)> {
         let records = self.records.iter().map(|(partition, records)| {
             let ranges = records.offsets.iter().map(|[first, last]| {
                 if first == last {
@@ -543,28 +554,27 @@ impl Finding {
         let mut details =
             Vec::from_iter(abridged(records).into_iter().map(|line| ("records", line)));
         details.extend(self.describe_ids().map(|ids| ("ids", ids)));
-        details.extend(
-            abridged(self.faults.iter().map(Injected::to_string))
-                .into_iter()
-                .map(|line| ("fault", line)),
-        );
-        if self.is_of_rule {
-            details.extend(self.path.iter().map(|step| ("path", step.describe())));
-        }
+        details.extend(self.path.iter().map(|step| ("path", step.describe())));
+        details.extend(self.evidence.clone().map(|text| ("evidence", text)));
+        details
+    }
+
+    /// The lines with what the run concludes from that. It does not see the application's code.
+    #[must_use]
+    pub fn guesses(&self) -> Vec<(&'static str, String)> {
+        let faults = abridged(self.faults.iter().map(Injected::to_string));
+        let faults = faults.into_iter().map(|line| ("fault", line));
         let diagnosis = [
             ("library", self.describe_library()),
             ("culprit", Some(self.describe_culprits())),
             ("cause", Some(self.explanation.to_owned())),
-            ("evidence", self.evidence.clone()),
             ("known", self.known_bug.map(str::to_owned)),
             ("change", Some(self.advice.clone())),
         ];
-        details.extend(
-            diagnosis
-                .into_iter()
-                .filter_map(|(label, text)| Some((label, text?))),
-        );
-        details
+        let diagnosis = diagnosis
+            .into_iter()
+            .filter_map(|(label, text)| Some((label, text?)));
+        faults.chain(diagnosis).collect()
     }
 }
 

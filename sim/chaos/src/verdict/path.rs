@@ -4,14 +4,17 @@ use serde::Serialize;
 use trialog_sim_base::clock::MILLISECOND;
 
 use super::Workers;
+use super::finding::AFTERMATH;
 use crate::faults::Injected;
-use crate::history::{Attempt, ClientNo, Delivery, History, Located, Outcome, SendNo, ShareState};
+use crate::history::{
+    Attempt, ClientNo, Delivery, Failure, History, Located, Log, Outcome, SendNo, ShareState,
+};
 use crate::report::{counted, seconds};
 
 /// One event on a record's path. These are its fields in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Step {
-    /// `stored`, `received`, `committed`, `sent`, `acknowledged`, `failed`, `fault` or `end`.
+    /// `stored`, `received`, `committed`, `sent`, `acknowledged`, `failed`, `error`, `fault` or `end`.
     pub kind: &'static str,
     /// The end has no time.
     pub at_ms: Option<u64>,
@@ -53,13 +56,60 @@ impl Step {
     }
 }
 
-/// Adds a fault to a path, before the first step that came after it.
-pub fn insert_fault(path: &mut Vec<Step>, fault: &Injected) {
-    let step = Step::new("fault", fault.at_ns, fault.description.clone());
+/// Adds the `blamed` fault to a path, and every other that was active during its steps.
+pub fn insert_faults(path: &mut Vec<Step>, faults: &[Injected], blamed: Option<&Injected>) {
+    let times = path
+        .iter()
+        .filter_map(|step| Some(step.at_ms? * MILLISECOND));
+    let times = times.chain(blamed.map(|fault| fault.at_ns));
+    let (Some(first), Some(last)) = (times.clone().min(), times.max()) else {
+        return;
+    };
+    // The time of a step is rounded down.
+    let is_active =
+        |fault: &&Injected| fault.at_ns < last + MILLISECOND && first <= fault.end() + AFTERMATH;
+    for fault in faults.iter().filter(is_active) {
+        insert(
+            path,
+            Step::new("fault", fault.at_ns, fault.description.clone()),
+        );
+    }
+}
+
+/// Adds the last failures of a client that has stopped making progress.
+pub fn insert_failures(path: &mut Vec<Step>, history: &History, client: ClientNo) {
+    let name = &history.clients[client].name;
+    for Failure {
+        at,
+        node,
+        api,
+        code,
+    } in history.clients.last_failures(client)
+    {
+        let text = match code {
+            Some(code) => format!("the last error of {name} for {api:?}: {code}, from node {node}"),
+            None => format!("node {node} closed a connection of {name} during {api:?}"),
+        };
+        insert(path, Step::new("error", at, text));
+    }
+}
+
+/// Adds a step before the first that came after it. A path without an end stays empty.
+fn insert(path: &mut Vec<Step>, step: Step) {
     let is_later = |other: &Step| other.at_ms.is_none_or(|at| Some(at) > step.at_ms);
     if let Some(index) = path.iter().position(is_later) {
         path.insert(index, step);
     }
+}
+
+/// A record that a group with members has left unconsumed.
+pub fn of_unconsumed(log: &Log, offset: i64) -> Vec<Step> {
+    let text = format!("stored in {} at offset {offset}", log.name);
+    let stored = log
+        .get(offset)
+        .map(|record| Step::new("stored", record.at, text));
+    let end = Step::end("the group has not consumed it".to_owned());
+    stored.into_iter().chain([end]).collect()
 }
 
 /// A record is stored, received and committed. `groups` are those that work on its topic.
