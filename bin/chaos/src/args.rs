@@ -16,6 +16,7 @@ use trialog_runs::Span;
 use trialog_seeds::Seeds;
 use trialog_sim::hosted::Topic;
 
+use super::dependencies::DependencyArgs;
 use super::process_tree::Reach;
 
 const CLUSTER: &str = "The cluster";
@@ -141,6 +142,8 @@ pub struct Args {
     pub reset_command: Option<String>,
     #[command(flatten)]
     pub(crate) commands: InstanceCommands,
+    #[command(flatten)]
+    pub(crate) dependencies: DependencyArgs,
 
     /// The topics that the application consumes, such as orders,refunds. Each record of each of them needs its own result.
     #[arg(long, value_name = "TOPICS", value_delimiter = ',', requires = "input_use", help_heading = VERDICT)]
@@ -214,7 +217,7 @@ pub struct Args {
     /// Save the report and the recordings in a new directory below this one.
     #[arg(long, value_name = "DIR", default_value = "chaos-runs", help_heading = VERDICT)]
     pub out: PathBuf,
-    /// Keep the keys, values and headers of records in the recordings, their ids in findings, and the command's output in the report.
+    /// Keep the keys, values and headers of records in the recordings, their ids and the first bytes of calls in findings, and the command's output in the report.
     #[arg(long, help_heading = VERDICT)]
     pub record_payloads: bool,
     /// Print the result as one JSON object. The command's output then goes to stderr.
@@ -294,7 +297,7 @@ fn shell_command(text: &str) -> Result<String, &'static str> {
 }
 
 /// Values may be binary, so the pattern matches bytes.
-fn pattern(text: &str) -> Result<Regex, regex::Error> {
+pub fn pattern(text: &str) -> Result<Regex, regex::Error> {
     RegexBuilder::new(text)
         .unicode(false)
         .dot_matches_new_line(true)

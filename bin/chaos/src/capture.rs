@@ -9,9 +9,14 @@ use std::time::{Duration, Instant};
 
 use trialog_chaos::Transcript;
 
-const LINE_BYTES_MAX: usize = 400;
+/// A mark is looked for in so many first bytes of a line.
+const LINE_BYTES_MAX: usize = 16 << 10;
+const KEPT_BYTES_MAX: usize = 400;
 /// A daemon that the application has left behind may keep its pipes open for ever.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Gets each line with the number of its instance.
+pub type LineObserver = Arc<dyn Fn(usize, &[u8]) + Send + Sync>;
 
 /// Passes the output of processes on unchanged, and keeps its lines. Each pipe's thread has a clone.
 #[derive(Clone, Default)]
@@ -21,12 +26,17 @@ pub struct Capture(Arc<Mutex<Shared>>);
 struct Shared {
     transcript: Transcript,
     now: u64,
+    observer: Option<LineObserver>,
 }
 
 impl Capture {
     /// Later lines get this time of the cluster.
     pub fn set_time(&self, now: u64) {
         self.lock().now = now;
+    }
+
+    pub fn observe(&self, observer: Option<LineObserver>) {
+        self.lock().observer = observer;
     }
 
     /// Starts an instance. Its stdout goes to `stdout`.
@@ -74,8 +84,6 @@ impl Capture {
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                     Ok(0) | Err(_) => break,
                 };
-                // A closed terminal must not stop the application.
-                let _ = sink.write_all(chunk).and_then(|()| sink.flush());
                 for part in chunk.split_inclusive(|byte| *byte == b'\n') {
                     line.extend(part.iter().take(LINE_BYTES_MAX - line.len()));
                     if part.ends_with(b"\n") {
@@ -83,6 +91,8 @@ impl Capture {
                         line.clear();
                     }
                 }
+                // A closed terminal must not stop the application.
+                let _ = sink.write_all(chunk).and_then(|()| sink.flush());
             }
             if !line.is_empty() {
                 capture.add(instance, &line);
@@ -91,8 +101,14 @@ impl Capture {
     }
 
     fn add(&self, instance: usize, line: &[u8]) {
-        let text = String::from_utf8_lossy(line.trim_ascii_end()).into_owned();
-        let Shared { transcript, now } = &mut *self.lock();
+        let line = line.trim_ascii_end();
+        // The observer may wait for the event loop, which needs the lock.
+        let observer = self.lock().observer.clone();
+        observer.inspect(|observer| observer(instance, line));
+        let text = String::from_utf8_lossy(&line[..line.len().min(KEPT_BYTES_MAX)]).into_owned();
+        let Shared {
+            transcript, now, ..
+        } = &mut *self.lock();
         transcript.add(*now, instance, text);
     }
 

@@ -226,6 +226,7 @@ impl<'a> Driver<'a> {
 
     fn has_failed(&self) -> bool {
         self.run.has_failed()
+            || self.run.proxy_failure().is_some()
             || self.instances.failure.is_some()
             || self.instances.control_failure.is_some()
             || !self.lacking.is_empty()

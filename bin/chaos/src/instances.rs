@@ -18,6 +18,7 @@ use trialog_terminal::exit::{self, Failure};
 use super::args::Args;
 use super::capture::Capture;
 use super::control::Control;
+use super::dependencies::{self, Dependency};
 use super::process_tree::{ProcessTree, Reach};
 use super::procfs;
 use super::reaper::Reaper;
@@ -46,6 +47,8 @@ pub struct Access {
     pub servers: Vec<String>,
     /// The certificate to trust.
     pub ca_file: Option<String>,
+    /// The dependencies of each instance.
+    pub dependencies: Vec<Vec<Dependency>>,
 }
 
 impl Access {
@@ -64,11 +67,13 @@ impl Access {
             ("TRIALOG_SEED", self.seed.to_string()),
         ];
         environment.extend(self.ca_file.clone().map(|path| ("TRIALOG_CA_FILE", path)));
+        environment.extend(dependencies::environment(&self.dependencies[instance - 1]));
         environment
     }
 
     fn expand(&self, argument: &str, instance: usize) -> String {
         let argument = argument.replace("{bootstrap}", self.servers_of(instance));
+        let argument = dependencies::expand(&argument, &self.dependencies[instance - 1]);
         match &self.ca_file {
             Some(path) => argument.replace("{ca}", path),
             None => argument,
@@ -347,7 +352,8 @@ impl Group {
             {
                 command.env("PWD", folder);
             }
-            match (args.record_payloads, args.json) {
+            let is_captured = args.record_payloads || !args.dependencies.mark.is_empty();
+            match (is_captured, args.json) {
                 (true, true) => capture.spawn(&mut command, instance, io::stderr()),
                 (true, false) => capture.spawn(&mut command, instance, io::stdout()),
                 (false, true) => command.stdout(io::stderr()).spawn(),

@@ -8,6 +8,7 @@ mod capture;
 mod check;
 mod control;
 mod cpu_meter;
+mod dependencies;
 mod driver;
 mod feed;
 mod feed_line;
@@ -50,6 +51,7 @@ use trialog_terminal::signals;
 
 pub use args::Args;
 use check::Check;
+use dependencies::Ports;
 use driver::{Driver, Event};
 use instances::{Access, Instances};
 use load::Load;
@@ -158,8 +160,12 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
     let seed = settings.seed;
     let (mut run, listeners, mut servers) = start_cluster(args, settings, sets)?;
     let check_servers = servers.split_off(sets);
-    let environment = vec![("TRIALOG_SEED", seed.to_string())];
+    // The user's commands reach each service itself, so their calls get no faults.
+    let services = &args.dependencies.dependency;
+    let mut environment = dependencies::environment(services);
+    environment.push(("TRIALOG_SEED", seed.to_string()));
     reset(args, &environment)?;
+    let ports = Ports::bind(args)?;
     let processed = args
         .processed
         .as_deref()
@@ -174,11 +180,13 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
             .authority()
             .map(|pem| save_authority(recorder.directory(), pem))
             .transpose()?,
+        dependencies: ports.addresses.clone(),
     };
     let check_access = args.check_command.as_ref().map(|_| Access {
         seed,
         servers: check_servers,
         ca_file: access.ca_file.clone(),
+        dependencies: vec![services.clone()],
     });
     let check_environment =
         check_access.map_or(environment.clone(), |access| access.environment(1));
@@ -189,6 +197,12 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
     let mut instances = Instances::new(args, &access);
     let capture = instances.capture.clone();
     listeners.serve(&sender, &instances.owners(), load.link());
+    let proxy = ports.serve(&sender, &instances.owners())?;
+    capture.observe(dependencies::mark_reporter(
+        args,
+        &sender,
+        &instances.owners(),
+    ));
     // A command that cannot start leaves no empty run behind.
     instances
         .start_due()
@@ -201,6 +215,9 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
         exit::say(format_args!("TRIALOG_CA_FILE={path}"));
     }
     if args.command.is_empty() {
+        for (variable, address) in dependencies::environment(&access.dependencies[0]) {
+            exit::say(format_args!("{variable}={address}"));
+        }
         exit::say("the faults begin with the first write or fetch; press Ctrl-C for the verdict");
     }
 
@@ -211,7 +228,7 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
         instances,
         processed,
         queries,
-        Relay::new(&security, load),
+        Relay::new(&security, load).with_proxy(proxy),
     )
     .drive(&events, check)?;
     let sharing = decoy.and_then(|decoy| decoy.inspect(&mut run, observed.has_check_connected));

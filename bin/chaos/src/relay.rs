@@ -5,12 +5,14 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use trialog_chaos::calls::CallConn;
 use trialog_chaos::faults::Disruption;
 use trialog_chaos::{Output, Process, Run};
 use trialog_terminal::exit::Failure;
 use trialog_wire::ids::ConnId;
 
 use super::cpu_meter::CpuMeter;
+use super::dependencies::Proxy;
 use super::load::Load;
 use super::security::{Channel, Security, Traffic};
 use super::sockets::{Change, Peer, SocketEvent};
@@ -26,6 +28,7 @@ const REJECTIONS_MAX: usize = 5;
 pub struct Relay<'a> {
     security: &'a Security,
     pub load: Load,
+    proxy: Proxy,
     /// Why TLS or SASL rejected connections.
     pub rejections: BTreeSet<String>,
     /// When the application last sent records.
@@ -43,6 +46,7 @@ impl<'a> Relay<'a> {
         Relay {
             security,
             load,
+            proxy: Proxy::default(),
             rejections: BTreeSet::new(),
             written_at: None,
             has_check_connected: false,
@@ -51,6 +55,11 @@ impl<'a> Relay<'a> {
             writers: BTreeMap::new(),
             advanced_at: Instant::now(),
         }
+    }
+
+    /// It also moves the bytes between the application and its dependencies.
+    pub fn with_proxy(self, proxy: Proxy) -> Relay<'a> {
+        Relay { proxy, ..self }
     }
 
     pub fn has_sockets(&self) -> bool {
@@ -101,6 +110,7 @@ impl<'a> Relay<'a> {
                 run.translate_ports(conn, ports);
                 self.writers.insert(conn, (self.security.accept()?, writer));
             }
+            Change::Call(event) => self.proxy.on_event(run, CallConn(socket), event),
             Change::Received(bytes) => self.on_bytes(run, self.sockets[&socket], bytes),
             Change::Closed => self
                 .sockets
@@ -120,6 +130,7 @@ impl<'a> Relay<'a> {
         for output in run.take_outputs() {
             match output {
                 Output::Send(conn, bytes) => self.send(conn, bytes),
+                Output::Call(output) => self.proxy.carry_out(output),
                 Output::Close(conn) => drop(self.writers.remove(&conn)),
                 Output::Disrupt(process, disruption, nanos) => {
                     disrupt(process, disruption, Duration::from_nanos(nanos))

@@ -101,6 +101,7 @@ pub fn of(args: &Args, plan: &Plan) -> Result<Settings, Failure> {
             inputs: args.inputs(),
         }),
         instances: args.instances.into(),
+        calls: args.dependencies.settings()?,
         id_field: args.record_id(),
         allowed: args.allow.clone(),
         library: args.library.as_deref().and_then(Library::named),
@@ -221,7 +222,11 @@ fn faults(args: &Args, plan: &Plan) -> Result<Selection, Failure> {
         |kind: &Kind| (only.is_empty() || only.contains(kind)) && !kind.involves(&without);
     let kinds = plan.kinds.clone().unwrap_or_else(|| {
         if only.is_empty() {
-            Kind::defaults()
+            let mut kinds = Kind::defaults();
+            if !args.dependencies.dependency.is_empty() {
+                kinds.extend(Kind::OF_DEPENDENCIES);
+            }
+            kinds
         } else {
             only.clone()
         }

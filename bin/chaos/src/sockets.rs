@@ -15,6 +15,7 @@ use trialog_platform::wildcard::{Families, bind_address};
 use trialog_terminal::exit::Failure;
 use trialog_wire::ids::NodeId;
 
+use super::dependencies::CallEvent;
 use super::instances::Owners;
 use super::link::Link;
 
@@ -34,6 +35,8 @@ pub enum Change {
     },
     Received(Vec<u8>),
     Closed,
+    /// The socket is a connection to a dependency. Those have their own numbers.
+    Call(CallEvent),
 }
 
 pub enum Peer {

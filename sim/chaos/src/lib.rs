@@ -4,6 +4,7 @@
 //! it owns no socket, process, file or clock.
 #![forbid(unsafe_code)]
 
+pub mod calls;
 mod endpoints;
 mod evictions;
 pub mod faults;

@@ -232,7 +232,7 @@ impl std::str::FromStr for Plan {
 }
 
 fn fault(entry: &Value, racks: &[String]) -> Result<TimedFault, String> {
-    let entry: FaultEntry = decode(entry)?;
+    let mut entry: FaultEntry = decode(entry)?;
     let kind = Kind::select(&entry.kind)
         .map_err(|why| format!("kind: {why}"))?
         .into_iter()
@@ -255,6 +255,7 @@ fn fault(entry: &Value, racks: &[String]) -> Result<TimedFault, String> {
             return Err(format!("{} takes no {field}", kind.name()));
         }
     }
+    entry.on = entry.on.map(|anchor| anchor.with_implied_request(kind));
     if let Some(anchor) = &entry.on {
         anchor.validate(kind).map_err(|why| format!("on.{why}"))?;
     }

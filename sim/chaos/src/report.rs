@@ -10,12 +10,16 @@ use trialog_sim_trace as trace;
 use trialog_sim_trace::{Event, Kind, Rank};
 
 use crate::faults::{Coverage, Injected, TimedFault};
-use crate::history::{Activity, Clients};
+use crate::history::{Activity, Call, CallOutcome, Calls, Clients};
 use crate::transcript::Transcript;
 use crate::verdict::{Figures, Finding};
 
 /// The page keeps this many events of each rank below that of a change.
 const EVENTS_MAX: usize = 40_000;
+/// The page keeps about this many calls, besides those near a fault.
+const CALLS_MAX: usize = 5000;
+/// So many calls of a lane are kept from a fault on.
+const CALLS_AT_FAULT: usize = 8;
 const SAMPLE_INTERVAL: u64 = 200 * MILLISECOND;
 
 /// One run.
@@ -55,6 +59,7 @@ pub struct Report {
     pub transcript: Option<Transcript>,
     pub(crate) rule: Option<String>,
     pub(crate) lanes: Value,
+    pub(crate) call_lanes: Value,
     pub(crate) timeline: Timeline,
 }
 
@@ -199,6 +204,7 @@ impl Report {
             "rule": self.rule,
             "findings": Vec::from_iter(findings),
             "clients": self.lanes,
+            "calls": self.call_lanes,
         });
         let mut events = Vec::from_iter(
             self.faults
@@ -232,6 +238,45 @@ pub fn lanes(clients: &Clients) -> Value {
             .into_iter()
             .map(|(second, label)| json!({"at": second * SECOND, "label": label}));
         json!({"name": name, "activity": Vec::from_iter(activity)})
+    });
+    lanes.collect()
+}
+
+/// The calls of each instance to each dependency, and its marks.
+pub fn call_lanes(calls: &Calls) -> Value {
+    let stride = calls.since(0).count().div_ceil(CALLS_MAX);
+    let mut lanes: BTreeMap<_, Vec<&Call>> = BTreeMap::new();
+    for call in calls.since(0) {
+        let instance = call.process.map_or(1, |process| process.instance);
+        let lane = lanes.entry((instance, call.dependency.as_deref()));
+        lane.or_default().push(call);
+    }
+    let lanes = lanes.into_iter().map(|((instance, dependency), calls)| {
+        let is_kept = |index: &usize| {
+            let mut latest = calls[..=*index].iter().rev().take(CALLS_AT_FAULT);
+            index.is_multiple_of(stride) || latest.any(|call| call.fault_at.is_some())
+        };
+        let kept = (0..calls.len()).filter(is_kept).map(|index| {
+            let call = calls[index];
+            let replied_at = match call.outcome {
+                CallOutcome::Replied(at) => at,
+                CallOutcome::Open | CallOutcome::ReplyLost | CallOutcome::Dropped => 0,
+            };
+            let mut text = call.describe();
+            text.extend(dependency.map(|_| format!("; {}", call.describe_outcome())));
+            json!({
+                "from": call.at,
+                "to": replied_at.max(call.at + call.held_for),
+                "label": call.label(),
+                "text": text,
+                "isHit": call.fault_at.is_some(),
+            })
+        });
+        let name = match dependency {
+            Some(name) => format!("instance {instance}: calls to {name}"),
+            None => format!("instance {instance}: marks"),
+        };
+        json!({"name": name, "calls": Vec::from_iter(kept)})
     });
     lanes.collect()
 }

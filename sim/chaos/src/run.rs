@@ -3,6 +3,8 @@
 
 mod aim;
 mod anchors;
+mod call_faults;
+mod calls;
 mod in_test;
 mod injection;
 mod phases;
@@ -20,21 +22,23 @@ use trialog_sim_hosted::{Hosted, Layout, Setup, Topic};
 use trialog_sim_machine::Incarnation;
 use trialog_wire::ids::ConnId;
 
+use crate::calls::{CallOutput, CallSettings};
 use crate::evictions::Evictions;
 use crate::faults::{
     Condition, Disruption, Effects, Hits, Injected, Injector, Readiness, Schedule, Script,
-    Selection,
+    Selection, TimedFault,
 };
 use crate::feed::Feeder;
 use crate::history::{History, Id, Labeling, Process};
 use crate::library::Library;
 use crate::proxy::Connection;
 use crate::recovery::{Recovery, RecoveryLimits};
-use crate::report::{Report, Timeline, lanes};
+use crate::report::{Report, Timeline, call_lanes, lanes};
 use crate::rule::{Check, Feed, IdField, Origin, OutputChecks, Rule};
 use crate::starvation::{CpuSample, Starvation};
 use crate::verdict::{Cause, CheckOutcome, Ending, Evidence, Finding, Scope};
 use anchors::Counts;
+use calls::Dependencies;
 use in_test::Test;
 
 const TICK: u64 = 100 * MILLISECOND;
@@ -60,6 +64,8 @@ pub struct Settings {
     pub recovery: RecoveryLimits,
     /// The number of its instances.
     pub instances: usize,
+    /// Its dependencies and marks.
+    pub calls: CallSettings,
     /// Its obligation.
     pub rule: Option<Rule>,
     /// The user's check of its state.
@@ -87,6 +93,8 @@ pub enum Output {
     Close(ConnId),
     /// Disrupt a process at once. It stays down or paused for this long.
     Disrupt(Process, Disruption, u64),
+    /// Act on the connections to a dependency.
+    Call(CallOutput),
 }
 
 /// A run in progress. Times are those of the cluster, in nanoseconds.
@@ -95,6 +103,7 @@ pub struct Run {
     settings: Settings,
     cluster: Hosted,
     connections: BTreeMap<ConnId, Connection>,
+    dependencies: Dependencies,
     history: History,
     hits: Hits,
     effects: Effects,
@@ -155,12 +164,16 @@ impl Run {
     /// Starts the cluster. Its brokers advertise `addresses`, and their clocks begin at `wall_ms`.
     ///
     /// # Errors
-    /// The cluster rejects a topic, or does not start.
+    /// A fault lacks its dependency, or the cluster rejects a topic or does not start.
     pub fn start(
         settings: Settings,
         addresses: &[(String, u16)],
         wall_ms: i64,
     ) -> Result<Run, String> {
+        let drawn = settings.faults.kinds.iter().copied().map(TimedFault::new);
+        for fault in drawn.chain(settings.faults.timed.iter().cloned()) {
+            fault.validate_calls(&settings.calls)?;
+        }
         let cluster = Hosted::start(Setup {
             seed: settings.seed,
             layout: &settings.layout,
@@ -177,6 +190,7 @@ impl Run {
         history.clients.has_instances = settings.instances > 1;
         history.clients.library = settings.library;
         history.logs.id_texts.is_enabled = settings.keeps_payloads;
+        history.calls.keeps_payloads = settings.keeps_payloads;
         history.expected.keeps_texts = settings.keeps_payloads;
         if let Some(Origin::List { inputs }) = settings.rule.as_ref().map(|rule| &rule.origin) {
             history.logs.id_texts.inputs.clone_from(inputs);
@@ -206,6 +220,7 @@ impl Run {
             };
         let mut run = Run {
             hits: Hits::new(&settings.faults, settings.layout.nodes()),
+            dependencies: Dependencies::new(&settings),
             feeder: settings
                 .feed
                 .clone()
@@ -378,11 +393,13 @@ impl Run {
         self.history.clients.terminate(process);
         self.readiness.on_disrupted(process, u64::MAX);
         self.terminated.push(process);
+        self.drop_paused_calls(process);
     }
 
     /// No process of the application is paused any longer.
     pub fn on_resumed(&mut self) {
         self.effects.on_resumed(self.now());
+        self.release_paused_calls();
     }
 
     /// Lets the cluster settle without the application, and checks the history. `failure` describes a failure of the application's command.
@@ -441,11 +458,23 @@ impl Run {
         if lacking.is_empty() {
             lacking.extend(self.lack_of_faults());
         }
+        if lacking.is_empty() {
+            lacking.extend(self.lack_of_call_faults());
+        }
+        lacking.splice(..0, self.lack_of_calls());
         lacking.extend(self.lack_of_planned_faults());
         lacking.extend(unverified);
         lacking.splice(..0, self.lack_of_effect());
         // The other findings may be consequences of the failure.
         findings.splice(..0, failure);
+        // The application is not to blame for an outage that the run did not inject.
+        if let Some(why) = self.proxy_failure() {
+            findings.clear();
+            scope = Scope {
+                lacking: vec![why.to_owned()],
+                ..Scope::default()
+            };
+        }
         for finding in &mut findings {
             finding.allowed |= self
                 .settings
@@ -477,6 +506,7 @@ impl Run {
             command: None,
             transcript: None,
             lanes: lanes(&self.history.clients),
+            call_lanes: call_lanes(&self.history.calls),
             timeline: std::mem::take(&mut self.timeline),
         }
     }

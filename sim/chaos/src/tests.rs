@@ -2,6 +2,7 @@
 
 mod aim;
 mod anchors;
+mod calls;
 mod diagnosis;
 mod effects;
 mod handovers;
@@ -49,6 +50,7 @@ fn settings(nodes: usize, fault: Kind) -> Settings {
         },
         check: None,
         instances: 1,
+        calls: Default::default(),
         rule: None,
         outputs: Default::default(),
         id_field: IdField::Key,

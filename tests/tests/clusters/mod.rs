@@ -1,6 +1,7 @@
 //! Applications and Kafka's tools on clusters that fail, grow and shrink.
 
 mod chaos;
+mod chaos_dependencies;
 mod chaos_shapes;
 mod chaos_test_api;
 mod cli;

@@ -9,10 +9,11 @@ use std::num::{NonZeroU64, NonZeroUsize};
 
 use serde::{Deserialize, Deserializer, Serialize};
 use trialog_sim_base::text::{Nanos, scalar};
-use trialog_wire::ids::{ConnId, NodeId};
+use trialog_wire::ids::ConnId;
 
-use super::{Disruption, Kind, Target};
-use crate::history::{Action, ClientNo, Id, Process};
+use super::{CallFault, Disruption, Kind, Target};
+use crate::calls::{CallConn, CallSettings, validate_pattern};
+use crate::history::{Action, CallNo, ClientNo, Id, Process};
 use crate::report::seconds;
 
 /// A fault of a plan. The seed draws the missing fields.
@@ -43,6 +44,11 @@ pub struct Anchor {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) topic: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) dependency: Option<String>,
+    /// A text in the call or the mark, or the regular expression of the mark.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pattern: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) instance: Option<NonZeroUsize>,
     /// Counts the requests that match the fields above, including those before the fault's time.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,11 +59,18 @@ pub struct Anchor {
     /// The write has this id. It is a payload.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "id")]
     pub(crate) id: Option<String>,
+    /// The call has about this size. That still shows its kind if its text is prepared or encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bytes: Option<NonZeroU64>,
+    /// In place of its time, the fault waits for the nearest earlier fault of a dependency in its
+    /// plan, and then for a request of the same instance.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) follows: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) moment: Option<Moment>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) condition: Option<Condition>,
-    /// From the fault's time on. The count, the record and the condition apply only until then.
+    /// From the fault's time on. The count, the record, the size and the condition apply only until then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) deadline: Option<Nanos>,
 }
@@ -67,7 +80,7 @@ pub struct Anchor {
 pub enum Moment {
     /// Before the broker gets the request.
     Request,
-    /// After the response has been sent to the application.
+    /// After the response has been sent to the application, but before the reply to a call is.
     Response,
 }
 
@@ -87,10 +100,7 @@ pub enum Condition {
 #[derive(Clone, Debug)]
 pub struct Request {
     pub action: Action,
-    pub conn: ConnId,
-    pub correlation_id: i32,
-    pub node: NodeId,
-    pub client: ClientNo,
+    pub recipient: Recipient,
     pub process: Option<Process>,
     /// Of a commit or a heartbeat.
     pub group: Option<String>,
@@ -103,14 +113,83 @@ pub struct Request {
 }
 
 #[derive(Clone, Debug)]
+pub enum Recipient {
+    Broker {
+        conn: ConnId,
+        correlation_id: i32,
+        client: ClientNo,
+    },
+    Dependency(Call),
+}
+
+/// A call or a mark. A call that takes several reads comes again with each further pattern.
+#[derive(Clone, Debug)]
+pub struct Call {
+    pub no: CallNo,
+    /// A mark has neither a connection nor a dependency.
+    pub conn: Option<CallConn>,
+    pub dependency: Option<String>,
+    /// The patterns that its earlier reads did not have.
+    pub patterns: Vec<String>,
+    pub is_start: bool,
+    /// The size of its first read.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Debug)]
 pub struct Batch {
     pub topic: String,
     /// The id of each record, and its position if the feed had that id.
     pub ids: Vec<(Id, Option<u64>)>,
 }
 
+impl Request {
+    /// The connection and the correlation id of a request to a broker.
+    pub fn key(&self) -> Option<(ConnId, i32)> {
+        match self.recipient {
+            Recipient::Broker {
+                conn,
+                correlation_id,
+                ..
+            } => Some((conn, correlation_id)),
+            Recipient::Dependency(_) => None,
+        }
+    }
+
+    pub fn client(&self) -> Option<ClientNo> {
+        match self.recipient {
+            Recipient::Broker { client, .. } => Some(client),
+            Recipient::Dependency(_) => None,
+        }
+    }
+
+    pub fn call(&self) -> Option<&Call> {
+        match &self.recipient {
+            Recipient::Broker { .. } => None,
+            Recipient::Dependency(call) => Some(call),
+        }
+    }
+
+    pub fn is_call_on(&self, conn: CallConn) -> bool {
+        self.call().is_some_and(|call| call.conn == Some(conn))
+    }
+}
+
 impl Anchor {
-    /// Whether the request is of the kind, the group, the topic and the instance that it names.
+    /// The same with the kind of request that the fields of a call imply.
+    pub(crate) fn with_implied_request(mut self, kind: Kind) -> Anchor {
+        let has_call = self.dependency.is_some() || self.pattern.is_some() || self.bytes.is_some();
+        if has_call || matches!(kind, Kind::Dependency(_)) {
+            self.request.get_or_insert(Action::Call);
+        }
+        self
+    }
+
+    pub(crate) fn is_external(&self) -> bool {
+        self.request.is_some_and(Action::is_external)
+    }
+
+    /// Whether the request has the kind, the names, the pattern and the instance of the anchor.
     pub(super) fn matches(&self, kind: Kind, request: &Request) -> bool {
         let is_of_kind = match self.request {
             Some(action) => action == request.action,
@@ -118,9 +197,16 @@ impl Anchor {
         };
         let instance = request.process.map(|process| process.instance);
         is_of_kind
+            && request.call().is_none_or(|call| self.matches_call(call))
             && (self.group.is_none() || self.group == request.group)
             && (self.topic.is_none() || self.batches(request).next().is_some())
             && self.instance.is_none_or(|own| Some(own.get()) == instance)
+    }
+
+    /// Whether the call has its size. True if it names none.
+    pub(super) fn has_size_of(&self, request: &Request) -> bool {
+        let sizes = self.bytes.zip(request.call());
+        sizes.is_none_or(|(bytes, call)| is_similar_size(bytes.get(), call.bytes))
     }
 
     /// Whether the request has its record. True if it names none.
@@ -138,11 +224,8 @@ impl Anchor {
 
     /// Rejects an anchor that no request could meet. The error begins with the field.
     pub(crate) fn validate(&self, kind: Kind) -> Result<(), String> {
-        let mut actions = Vec::from_iter(
-            Action::ALL
-                .into_iter()
-                .filter(|action| kind.waits_for(*action) || matches!(kind, Kind::Instance(_))),
-        );
+        let actions = Action::ALL.into_iter().chain([Action::Call, Action::Mark]);
+        let mut actions = Vec::from_iter(actions.filter(|action| kind.accepts(*action)));
         let describe = |actions: &[Action]| {
             Vec::from_iter(actions.iter().map(|action| action.describe())).join(" or ")
         };
@@ -167,6 +250,13 @@ impl Anchor {
             ("topic", self.topic.is_some(), &[Action::Write]),
             ("record", self.record.is_some(), &[Action::Write]),
             ("id", self.id.is_some(), &[Action::Write]),
+            ("dependency", self.dependency.is_some(), &[Action::Call]),
+            (
+                "pattern",
+                self.pattern.is_some(),
+                &[Action::Call, Action::Mark],
+            ),
+            ("bytes", self.bytes.is_some(), &[Action::Call]),
         ] {
             if is_set {
                 actions.retain(|action| having.contains(action));
@@ -178,10 +268,33 @@ impl Anchor {
         if self.record.is_some() && self.id.is_some() {
             return Err("id: name the record either by `record` or by `id`".to_owned());
         }
-        if kind == Kind::LostResponse && self.moment == Some(Moment::Response) {
-            return Err("moment: lost-response cannot come after the response".to_owned());
+        if let Some(pattern) = &self.pattern {
+            validate_pattern(pattern).map_err(|why| format!("pattern: {why}"))?;
         }
-        Ok(())
+        let problem = match (kind, self.moment) {
+            (_, Some(Moment::Response)) if self.request == Some(Action::Mark) => {
+                "a mark has no response"
+            }
+            (Kind::LostResponse, Some(Moment::Response)) if !self.is_external() => {
+                "lost-response cannot come after the response"
+            }
+            (Kind::Dependency(CallFault::LostReply), Some(Moment::Request)) => {
+                "lost-reply always comes at the reply"
+            }
+            _ => return Ok(()),
+        };
+        Err(format!("moment: {problem}"))
+    }
+
+    fn matches_call(&self, call: &Call) -> bool {
+        let has_pattern = match &self.pattern {
+            Some(pattern) => {
+                let mut found = call.patterns.iter();
+                found.any(|found| found.eq_ignore_ascii_case(pattern))
+            }
+            None => call.is_start,
+        };
+        has_pattern && (self.dependency.is_none() || self.dependency == call.dependency)
     }
 
     fn batches<'a>(&'a self, request: &'a Request) -> impl Iterator<Item = &'a Batch> {
@@ -198,6 +311,8 @@ impl Anchor {
             Some(Action::Commit) => "commit",
             Some(Action::EndTransaction) => "end of a transaction",
             Some(Action::Heartbeat) => "heartbeat",
+            Some(Action::Call) => "call",
+            Some(Action::Mark) => "mark",
             None => "request",
         };
         let mut text = match self.nth {
@@ -211,6 +326,13 @@ impl Anchor {
                 .map(|name| format!(" of the group {name}")),
         );
         text.extend(self.topic.iter().map(|name| format!(" to {name}")));
+        text.extend(self.dependency.iter().map(|name| format!(" to {name}")));
+        text.extend(self.bytes.map(|bytes| format!(" of about {bytes} bytes")));
+        text.extend(
+            self.pattern
+                .iter()
+                .map(|text| format!(" that has `{text}`")),
+        );
         if !matches!(kind, Kind::Instance(_)) {
             text.extend(self.instance.map(|number| format!(" by instance {number}")));
         }
@@ -249,9 +371,29 @@ impl TimedFault {
         }
     }
 
+    /// Rejects a fault that needs a dependency or a mark which the run does not have.
+    pub(crate) fn validate_calls(&self, settings: &CallSettings) -> Result<(), String> {
+        let (name, anchor) = (self.kind.name(), self.on.clone().unwrap_or_default());
+        let needs_dependency =
+            matches!(self.kind, Kind::Dependency(_)) || anchor.request == Some(Action::Call);
+        match anchor.dependency {
+            Some(named) if !settings.dependencies.contains(&named) => Err(format!(
+                "{name} waits for a call to {named}, which the run does not have; see --dependency"
+            )),
+            None if needs_dependency && settings.dependencies.is_empty() => {
+                Err(format!("{name} needs a dependency; see --dependency"))
+            }
+            None if anchor.request == Some(Action::Mark) && settings.marks.is_empty() => {
+                Err(format!("{name} waits for a mark; see --mark"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn describe_effect(&self, anchor: &Anchor) -> String {
         let instance = match anchor.instance {
             Some(number) => format!("instance {number}"),
+            None if anchor.follows => "that instance".to_owned(),
             None => "an instance".to_owned(),
         };
         let mut text = match self.kind {
@@ -265,6 +407,9 @@ impl TimedFault {
             Kind::Instance(Disruption::Pause) => format!("pause {instance}"),
             Kind::Instance(Disruption::Restart) => format!("restart {instance}"),
             Kind::Cluster(fault) => format!("inject {}", fault.name()),
+            Kind::Dependency(CallFault::LostReply) => "lose the reply".to_owned(),
+            Kind::Dependency(CallFault::HeldCall) => "hold".to_owned(),
+            Kind::Dependency(CallFault::Outage) => "refuse connections".to_owned(),
         };
         text.extend(self.node.iter().map(|node| format!(" on node {node}")));
         text.extend(self.peer.iter().map(|peer| format!(" and node {peer}")));
@@ -278,7 +423,9 @@ impl TimedFault {
 impl fmt::Display for TimedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let anchor = self.on.clone().unwrap_or_default();
-        if let Some(at) = self.at.filter(|at| *at > 0) {
+        if anchor.follows {
+            f.write_str("then ")?;
+        } else if let Some(at) = self.at.filter(|at| *at > 0) {
             write!(f, "after {}, ", seconds(at))?;
         }
         f.write_str(&self.describe_effect(&anchor))?;
@@ -286,16 +433,25 @@ impl fmt::Display for TimedFault {
             return Ok(());
         }
         let moment = match (self.kind, anchor.moment) {
-            (Kind::LostResponse, _) => "to",
-            (_, Some(Moment::Response)) => "after the response to",
-            (_, Some(Moment::Request) | None) => "at",
+            (Kind::LostResponse, _) if anchor.is_external() => " that follows",
+            (Kind::LostResponse | Kind::Dependency(CallFault::LostReply), _) => " to",
+            (Kind::Dependency(CallFault::HeldCall), Some(Moment::Response)) => " the reply to",
+            (Kind::Dependency(CallFault::HeldCall), _) => "",
+            (_, Some(Moment::Response)) if anchor.is_external() => " at the reply to",
+            (_, Some(Moment::Response)) => " after the response to",
+            (_, Some(Moment::Request) | None) => " at",
         };
-        write!(f, " {moment} {}", anchor.describe_request(self.kind))?;
+        write!(f, "{moment} {}", anchor.describe_request(self.kind))?;
         match anchor.condition {
             Some(condition) => write!(f, ", once {}", condition.describe()),
             None => Ok(()),
         }
     }
+}
+
+/// Calls of one kind differ a little in size, as their ids do.
+pub(super) fn is_similar_size(one: u64, other: u64) -> bool {
+    one.abs_diff(other) <= one / 10
 }
 
 fn ordinal(number: u64) -> String {

@@ -91,6 +91,10 @@ impl Hits {
                         .map(|action| ((kind, Some(*action)), Vec::new())),
                 ),
             }
+            if kind.is_of_instance() {
+                let pairs = [Action::Call, Action::Mark].map(|action| (kind, Some(action)));
+                hits.times.extend(pairs.map(|pair| (pair, Vec::new())));
+            }
         }
         // A fault of a plan comes once, at the first request that suits it.
         let timed = selection

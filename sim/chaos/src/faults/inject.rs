@@ -113,11 +113,21 @@ impl Injector {
             Kind::LeaderCrash | Kind::CoordinatorCrash => {
                 step(Fault::ProcessCrash, fault.duration, fault.delay)
             }
-            Kind::LostResponse | Kind::ForcedRebalance | Kind::Instance(_) | Kind::Cluster(_) => {}
+            Kind::LostResponse
+            | Kind::ForcedRebalance
+            | Kind::Instance(_)
+            | Kind::Cluster(_)
+            | Kind::Dependency(_) => {}
         }
         let (node, instance, target, occasion) = match fault.kind {
             Kind::ForcedRebalance => (None, Some(instance), format!(" of {client}"), ""),
             Kind::Instance(_) => (None, Some(instance), String::new(), occasion.as_str()),
+            Kind::Dependency(_) => (
+                None,
+                Some(instance),
+                " of every dependency".to_owned(),
+                occasion.as_str(),
+            ),
             _ => (
                 Some(node),
                 None,
@@ -149,7 +159,7 @@ impl Injector {
     }
 
     /// Returns its entry in a plan, which the caller completes.
-    fn record(
+    pub fn record(
         &mut self,
         now: u64,
         fault: &Planned,
@@ -183,6 +193,10 @@ impl Injector {
 impl Injected {
     pub(crate) fn end(&self) -> u64 {
         self.at_ns + self.duration_ns
+    }
+
+    pub(crate) fn is_of_dependency(&self) -> bool {
+        Kind::OF_DEPENDENCIES.map(Kind::name).contains(&&*self.kind)
     }
 
     /// The fault as an event of a trace.

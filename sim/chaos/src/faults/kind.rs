@@ -27,6 +27,19 @@ pub enum Kind {
     Instance(Disruption),
     /// A fault of `trialog sim`.
     Cluster(Fault),
+    /// A fault between the application and a service that it calls.
+    Dependency(CallFault),
+}
+
+/// A fault of a dependency. The proxy in front of the service carries it out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CallFault {
+    /// The service handles a call, but the client's connection is reset before the reply.
+    LostReply,
+    /// A call or its reply arrives late, even if the client has given up by then.
+    HeldCall,
+    /// All connections are reset, and new ones are refused.
+    Outage,
 }
 
 /// A fault of an instance of the application. The driver carries it out.
@@ -50,12 +63,20 @@ const TARGETED: [Kind; 6] = [
 ];
 
 impl Kind {
+    /// The kinds that a run with a dependency adds to [`Kind::defaults`].
+    pub const OF_DEPENDENCIES: [Kind; 3] = [
+        Kind::Dependency(CallFault::LostReply),
+        Kind::Dependency(CallFault::HeldCall),
+        Kind::Dependency(CallFault::Outage),
+    ];
+
     /// Every kind.
     pub fn all() -> impl Iterator<Item = Kind> {
         let disruptions = [Disruption::Kill, Disruption::Pause, Disruption::Restart];
         TARGETED
             .into_iter()
             .chain(disruptions.map(Kind::Instance))
+            .chain(Kind::OF_DEPENDENCIES)
             .chain(hosted::FAULTS.map(Kind::Cluster))
     }
 
@@ -111,12 +132,16 @@ impl Kind {
             Kind::Instance(Disruption::Pause) => "instance-pause",
             Kind::Instance(Disruption::Restart) => "instance-restart",
             Kind::Cluster(fault) => fault.name(),
+            Kind::Dependency(CallFault::LostReply) => "lost-reply",
+            Kind::Dependency(CallFault::HeldCall) => "held-call",
+            Kind::Dependency(CallFault::Outage) => "dependency-outage",
         }
     }
 
     fn family(self) -> &'static str {
         match self {
             Kind::Instance(_) => "application",
+            Kind::Dependency(_) => "dependency",
             Kind::Cluster(fault) => fault.spec().family.name(),
             _ => "targeted",
         }
@@ -130,13 +155,17 @@ impl Kind {
             Kind::LeaderPowerCut => &[Fault::Isolation, Fault::PowerCut],
             Kind::LeaderCrash | Kind::CoordinatorCrash => &[Fault::ProcessCrash],
             Kind::LostResponse => &[Fault::Reset],
-            Kind::ForcedRebalance | Kind::Instance(_) => &[],
+            Kind::ForcedRebalance | Kind::Instance(_) | Kind::Dependency(_) => &[],
             Kind::Cluster(fault) => fault.spec().involves,
         };
         kinds.contains(&self)
             || steps
                 .iter()
                 .any(|step| kinds.contains(&Kind::Cluster(*step)))
+    }
+
+    pub(crate) fn is_of_instance(self) -> bool {
+        matches!(self, Kind::Instance(_))
     }
 
     pub(super) fn nodes_min(self) -> usize {
@@ -166,12 +195,23 @@ impl Kind {
             Kind::Instance(Disruption::Kill) => &[Read, Write, Commit, EndTransaction],
             Kind::Instance(Disruption::Pause | Disruption::Restart) => &[Read, Write],
             Kind::Cluster(_) => &[],
+            Kind::Dependency(_) => &[Action::Call],
         }
     }
 
     /// Whether an anchor that names no kind of request waits for this one.
     pub(crate) fn waits_for(self, action: Action) -> bool {
-        matches!(self, Kind::Cluster(_)) || self.actions().contains(&action)
+        (matches!(self, Kind::Cluster(_)) && !action.is_external())
+            || self.actions().contains(&action)
+    }
+
+    /// Whether an anchor may name this kind of request.
+    pub(crate) fn accepts(self, action: Action) -> bool {
+        match self {
+            Kind::Dependency(CallFault::LostReply | CallFault::HeldCall) => action == Action::Call,
+            Kind::Dependency(CallFault::Outage) | Kind::Instance(_) => true,
+            _ => action.is_external() || self.waits_for(action),
+        }
     }
 
     /// Whether its drawn duration is added to the broker session, so that the cluster fails over.
@@ -190,6 +230,10 @@ impl Kind {
             // The other members need a heartbeat interval to take over.
             Kind::Instance(Disruption::Pause) => Some((7000, 9000)),
             Kind::Cluster(fault) => fault.spec().duration_ms,
+            Kind::Dependency(CallFault::LostReply) => None,
+            // Common timeouts of clients are 1 to 5 s.
+            Kind::Dependency(CallFault::HeldCall) => Some((3000, 6000)),
+            Kind::Dependency(CallFault::Outage) => Some((2000, 4000)),
         }
     }
 }

@@ -57,6 +57,13 @@ impl Readiness {
         };
     }
 
+    /// A call is work only if the process has fetched, because it also calls while it starts.
+    pub fn on_call(&mut self, now: u64, process: Process) {
+        if matches!(self.processes.get(&process), Some(State::Fetching { .. })) {
+            self.on_action(now, process, Action::Call);
+        }
+    }
+
     /// The process is paused until then, or (`u64::MAX`) has ended.
     pub fn on_disrupted(&mut self, process: Process, until: u64) {
         self.has_disrupted = true;

@@ -2,7 +2,7 @@
 //!
 //! The seed shuffles the kinds into rounds, and those that have not hit yet come first. A fault is
 //! postponed until the application has sent the kind of request that it waits for. The cluster has
-//! one drawn fault at a time, and so has the application.
+//! one drawn fault at a time, and so has the application. [`super::CallDraw`] has those at calls.
 
 use std::collections::BTreeSet;
 
@@ -201,7 +201,7 @@ impl Schedule {
             .kinds
             .iter()
             .copied()
-            .filter(|kind| kind.nodes_min() <= nodes);
+            .filter(|kind| kind.nodes_min() <= nodes && !matches!(kind, Kind::Dependency(_)));
         let (of_instances, of_cluster) =
             possible.partition(|kind| matches!(kind, Kind::Instance(_)));
         let sequences = [of_cluster, of_instances]

@@ -2,12 +2,14 @@
 //!
 //! A fault with a deadline lowers its demands twice. At the deadline, the next matching request
 //! will do. [`MATCH_TIMEOUT`] later, the application evidently sends no such request any longer,
-//! and any request that suits the fault's kind will do.
+//! and any request that suits the fault's kind will do. A fault at a call keeps its dependency and its
+//! pattern, and gives up only its instance.
 
 use trialog_sim_base::clock::SECOND;
 use trialog_wire::ids::ConnId;
 
-use super::{Anchor, Condition, Injected, Kind, Moment, Planned, Request, TimedFault};
+use super::{Anchor, CallFault, Condition, Injected, Kind, Moment, Planned, Request, TimedFault};
+use crate::history::Process;
 
 /// Without a deadline, a condition applies for this long after the rest of its anchor is met.
 pub const CONDITION_TIMEOUT: u64 = 10 * SECOND;
@@ -65,8 +67,12 @@ struct Entry {
     fault: Planned,
     /// The time from `origin` until it starts to wait.
     delay: u64,
-    /// `None` until the faults begin.
+    /// `None` until the faults begin, or its leader is injected.
     origin: Option<u64>,
+    /// The fault that it follows.
+    leader: Option<FaultId>,
+    /// The instance that this leader has hit.
+    instance: Option<usize>,
     /// The matching requests so far.
     count: u64,
     /// One of them had its record.
@@ -82,6 +88,8 @@ struct Entry {
 enum State {
     Waiting,
     AwaitingResponse(Request, Fit),
+    /// Its call has come. Its kind also needs a Kafka request, which must be of this process.
+    AwaitingRequest(Option<Process>, Fit),
     /// At a request of this connection, if at any.
     Injected(Box<Injected>, Option<ConnId>),
     Disarmed,
@@ -101,11 +109,18 @@ impl Script {
         origin: Option<u64>,
         delay: u64,
     ) -> FaultId {
+        let follows = written.on.as_ref().is_some_and(|anchor| anchor.follows);
+        let mut entries = self.entries.iter();
+        let leader = entries
+            .rposition(|entry| matches!(entry.fault.kind, Kind::Dependency(_)))
+            .filter(|index| follows && self.entries[*index].is_pending());
         self.entries.push(Entry {
             written,
             fault,
-            delay,
-            origin,
+            delay: if leader.is_some() { 0 } else { delay },
+            origin: origin.filter(|_| leader.is_none()),
+            leader: leader.map(FaultId),
+            instance: None,
             count: 0,
             has_seen_record: false,
             ready_at: None,
@@ -117,7 +132,11 @@ impl Script {
 
     /// The faults begin.
     pub fn begin(&mut self, now: u64) {
-        for entry in &mut self.entries {
+        for entry in self
+            .entries
+            .iter_mut()
+            .filter(|entry| entry.leader.is_none())
+        {
             entry.origin.get_or_insert(now);
         }
     }
@@ -167,12 +186,17 @@ impl Script {
         None
     }
 
-    /// The faults that come after this response, each with its request.
-    pub fn on_response(&mut self, conn: ConnId, correlation_id: i32) -> Vec<(Due, Request)> {
+    /// Whether a fault waits for the response to such a request.
+    pub fn awaits_response(&self, is_meant: impl Fn(&Request) -> bool) -> bool {
+        self.entries.iter().any(|entry| entry.awaits(&is_meant))
+    }
+
+    /// The faults that come after the response to such a request, each with its request.
+    pub fn on_response(&mut self, is_meant: impl Fn(&Request) -> bool) -> Vec<(Due, Request)> {
         let mut due = Vec::new();
         for (index, entry) in self.entries.iter_mut().enumerate() {
             if let State::AwaitingResponse(request, fit) = &entry.state
-                && (request.conn, request.correlation_id) == (conn, correlation_id)
+                && is_meant(request)
             {
                 due.push((entry.due(index, *fit), request.clone()));
                 entry.state = State::Waiting;
@@ -181,10 +205,10 @@ impl Script {
         due
     }
 
-    /// No further response will come on this connection.
-    pub fn on_closed(&mut self, conn: ConnId) {
+    /// No response will come to such requests.
+    pub fn on_closed(&mut self, is_meant: impl Fn(&Request) -> bool) {
         for entry in &mut self.entries {
-            if matches!(&entry.state, State::AwaitingResponse(request, _) if request.conn == conn) {
+            if entry.awaits(&is_meant) {
                 entry.state = State::Waiting;
             }
         }
@@ -192,7 +216,28 @@ impl Script {
 
     pub fn on_injected(&mut self, due: &Due, injected: Injected, conn: Option<ConnId>) {
         self.late += usize::from(due.fit != Fit::Exact);
+        for follower in &mut self.entries[due.id.0..] {
+            if follower.leader == Some(due.id) {
+                follower.origin = Some(injected.at_ns);
+                follower.instance = injected.instance;
+            }
+        }
         self.entries[due.id.0].state = State::Injected(Box::new(injected), conn);
+    }
+
+    /// The call of a fault has come, and its kind waits for the next Kafka request of that process.
+    pub fn defer(&mut self, due: &Due, process: Option<Process>) {
+        self.entries[due.id.0].state = State::AwaitingRequest(process, due.fit);
+    }
+
+    pub fn written(&self, id: FaultId) -> &TimedFault {
+        &self.entries[id.0].written
+    }
+
+    /// The last end of this fault and the later ones. `None` unless one has been injected.
+    pub fn end_from(&self, id: FaultId) -> Option<u64> {
+        let injected = self.entries[id.0..].iter().filter_map(Entry::injected);
+        injected.map(Injected::end).max()
     }
 
     /// An injected fault has had no effect, and waits for the next request.
@@ -226,7 +271,9 @@ impl Script {
     ) -> Option<FaultState> {
         let entry = self.entries.get(id.0)?;
         Some(match &entry.state {
-            State::Waiting | State::AwaitingResponse(..) => FaultState::Waiting,
+            State::Waiting | State::AwaitingResponse(..) | State::AwaitingRequest(..) => {
+                FaultState::Waiting
+            }
             State::Injected(injected, conn)
                 if now < injected.end()
                     || conn.is_some_and(|conn| lingers(entry.fault.kind, conn)) =>
@@ -254,16 +301,33 @@ impl Script {
 
     /// The injected faults.
     pub fn injected(&self) -> impl Iterator<Item = (&TimedFault, &Injected)> {
-        self.entries.iter().filter_map(|entry| match &entry.state {
-            State::Injected(injected, _) => Some((&entry.written, &**injected)),
-            State::Waiting | State::AwaitingResponse(..) | State::Disarmed => None,
-        })
+        let entries = self.entries.iter();
+        entries.filter_map(|entry| Some((&entry.written, entry.injected()?)))
     }
 }
 
 impl Entry {
     fn is_pending(&self) -> bool {
-        matches!(self.state, State::Waiting | State::AwaitingResponse(..))
+        !matches!(self.state, State::Injected(..) | State::Disarmed)
+    }
+
+    fn injected(&self) -> Option<&Injected> {
+        match &self.state {
+            State::Injected(injected, _) => Some(injected),
+            _ => None,
+        }
+    }
+
+    fn awaits(&self, is_meant: impl Fn(&Request) -> bool) -> bool {
+        matches!(&self.state, State::AwaitingResponse(request, _) if is_meant(request))
+    }
+
+    fn moment(&self) -> Option<Moment> {
+        match (self.fault.kind, &self.state) {
+            (Kind::Dependency(CallFault::LostReply), _) => Some(Moment::Response),
+            (_, State::AwaitingRequest(..)) => None,
+            _ => self.written.on.as_ref().and_then(|anchor| anchor.moment),
+        }
     }
 
     fn waits(&self, now: u64) -> bool {
@@ -278,7 +342,7 @@ impl Entry {
             fault: self.fault.clone(),
             fit,
             condition: anchor.and_then(|anchor| anchor.condition),
-            moment: anchor.and_then(|anchor| anchor.moment),
+            moment: self.moment(),
         }
     }
 
@@ -290,14 +354,18 @@ impl Entry {
         holds: &mut impl FnMut(Kind, Condition) -> bool,
     ) -> Option<Fit> {
         let kind = self.fault.kind;
-        if !self.waits(now) || !self.can_hit(request) || self.ignores(request) {
+        if !self.can_hit(request) || self.ignores(request) {
+            return None;
+        }
+        if let State::AwaitingRequest(process, fit) = self.state {
+            return (request.process == process && kind.waits_for(request.action)).then_some(fit);
+        }
+        if !self.waits(now) {
             return None;
         }
         let Some(anchor) = &self.written.on else {
-            return kind
-                .actions()
-                .contains(&request.action)
-                .then_some(Fit::Exact);
+            let is_start = request.call().is_none_or(|call| call.is_start);
+            return (is_start && kind.actions().contains(&request.action)).then_some(Fit::Exact);
         };
         let Anchor { nth, deadline, .. } = *anchor;
         let is_match = anchor.matches(kind, request);
@@ -306,7 +374,11 @@ impl Entry {
                 .condition
                 .is_none_or(|condition| holds(kind, condition));
         self.has_held |= is_met;
-        if is_match && self.has_seen_record && nth.is_none_or(|nth| nth.get() <= self.count) {
+        if is_match
+            && self.has_seen_record
+            && anchor.has_size_of(request)
+            && nth.is_none_or(|nth| nth.get() <= self.count)
+        {
             if is_met {
                 return Some(Fit::Exact);
             }
@@ -321,6 +393,13 @@ impl Entry {
             // The kill of a process that is still starting would prove nothing.
             let is_ready = !matches!(kind, Kind::Instance(_)) || holds(kind, Condition::AtWork);
             (is_ready || late_by >= MATCH_TIMEOUT).then_some(Fit::AfterDeadline)
+        } else if anchor.is_external() {
+            let of_any_instance = Anchor {
+                instance: None,
+                ..anchor.clone()
+            };
+            (late_by >= MATCH_TIMEOUT && of_any_instance.matches(kind, request))
+                .then_some(Fit::AfterDeadline)
         } else {
             (late_by >= MATCH_TIMEOUT && kind.waits_for(request.action))
                 .then_some(Fit::OtherRequest)
@@ -334,9 +413,12 @@ impl Entry {
     }
 
     fn can_hit(&self, request: &Request) -> bool {
-        let moment = self.written.on.as_ref().and_then(|anchor| anchor.moment);
-        let needs_response =
-            self.fault.kind == Kind::LostResponse || moment == Some(Moment::Response);
+        let loses_response = self.fault.kind == Kind::LostResponse && request.call().is_none();
+        let needs_response = loses_response || self.moment() == Some(Moment::Response);
+        let instance = request.process.map_or(1, |process| process.instance);
+        if self.instance.is_some_and(|followed| followed != instance) {
+            return false;
+        }
         let needs_process = matches!(self.fault.kind, Kind::Instance(_));
         (request.gets_response || !needs_response) && (request.process.is_some() || !needs_process)
     }

@@ -2,6 +2,7 @@
 //!
 //! It holds digests of records, and their ids only on request. [`crate::verdict`] draws the conclusions.
 
+mod calls;
 mod clients;
 mod digest;
 mod errors;
@@ -23,6 +24,7 @@ use trialog_sim_hosted::View;
 use trialog_wire::ids::{NodeId, Uuid};
 
 use crate::rule::IdField;
+pub use calls::{Call, CallNo, CallOutcome, Calls};
 pub use clients::{Activity, ClientNo, Clients, Member, Process, Protocol};
 pub use digest::{Digest, Id};
 pub use errors::{Failure, first_error};
@@ -43,6 +45,7 @@ pub struct History {
     pub sends: Sends,
     pub reads: Reads,
     pub shares: Shares,
+    pub calls: Calls,
     /// The ids that the application has listed as processed, in order.
     pub processed: Vec<Id>,
     /// When each of them was first read.
@@ -68,6 +71,10 @@ pub enum Action {
     Commit,
     EndTransaction,
     Heartbeat,
+    /// To a dependency.
+    Call,
+    /// A line of output that stands for a call.
+    Mark,
 }
 
 /// The circumstances of a request or response.
@@ -180,6 +187,7 @@ impl History {
 }
 
 impl Action {
+    /// The requests to a broker.
     pub const ALL: [Action; 5] = [
         Action::Read,
         Action::Write,
@@ -188,12 +196,14 @@ impl Action {
         Action::Heartbeat,
     ];
 
-    /// Whether it is a write or a commit of any kind.
+    /// Whether it is a write or a commit of any kind. A call may be either.
     pub fn stores(self) -> bool {
-        matches!(
-            self,
-            Action::Write | Action::Commit | Action::EndTransaction
-        )
+        !matches!(self, Action::Read | Action::Heartbeat)
+    }
+
+    /// Whether it goes to no broker.
+    pub fn is_external(self) -> bool {
+        matches!(self, Action::Call | Action::Mark)
     }
 
     pub fn describe(self) -> &'static str {
@@ -203,6 +213,8 @@ impl Action {
             Action::Commit => "a commit",
             Action::EndTransaction => "the end of a transaction",
             Action::Heartbeat => "a heartbeat",
+            Action::Call => "a call",
+            Action::Mark => "a mark",
         }
     }
 }

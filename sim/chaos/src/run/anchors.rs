@@ -36,6 +36,7 @@ impl Run {
     /// The cluster cannot have this fault, or the run is ending.
     pub fn arm(&mut self, mut fault: TimedFault) -> Result<FaultId, String> {
         fault.validate(self.settings.layout.nodes())?;
+        fault.validate_calls(&self.settings.calls)?;
         if self.history.clients.is_stopping {
             return Err("the run is ending".to_owned());
         }
@@ -64,6 +65,9 @@ impl Run {
     }
 
     pub(super) fn add_to_script(&mut self, fault: TimedFault, origin: Option<u64>) -> FaultId {
+        if let Some(pattern) = fault.on.as_ref().and_then(|anchor| anchor.pattern.as_ref()) {
+            self.dependencies.patterns.add(pattern);
+        }
         let (delay, planned) = Planned::of_plan(
             &fault,
             self.settings.seed,
@@ -136,7 +140,6 @@ impl Run {
                 .and_then(NonZeroU64::new),
             record: record.and_then(NonZeroU64::new),
             id,
-            moment: None,
             condition,
             deadline: Some(Nanos(match condition {
                 None | Some(Condition::AtWork) => COUNT_TIMEOUT,
@@ -144,6 +147,7 @@ impl Run {
                     CONDITION_TIMEOUT
                 }
             })),
+            ..Anchor::default()
         }
     }
 
@@ -177,6 +181,7 @@ impl Run {
         let missed = missed.map(|(fault, _)| fault);
         let mut lacking = self.script.pending().chain(missed);
         let first = lacking.next()?;
+        let first = format!("{first}{}", self.explain_missing_call(first));
         Some(match lacking.count() as u64 {
             0 => format!("a planned fault was never injected: {first}"),
             more => format!(
@@ -266,7 +271,7 @@ impl Run {
     }
 
     /// A plan names no instance if there is only one.
-    fn instance_of(&self, request: &Request) -> Option<usize> {
+    pub(super) fn instance_of(&self, request: &Request) -> Option<usize> {
         let process = request.process.filter(|_| self.settings.instances > 1);
         process.map(|process| process.instance)
     }
@@ -275,7 +280,7 @@ impl Run {
     fn text_of(&self, id: Id, request: &Request) -> Option<String> {
         let attempts = self.history.sends.attempts.iter().rev();
         let mut records = attempts
-            .filter(|attempt| attempt.client == request.client)
+            .filter(|attempt| Some(attempt.client) == request.client())
             .take(request.batches.len())
             .flat_map(|attempt| &attempt.records);
         let digest = records.find(|digest| digest.id == Some(id))?;

@@ -87,8 +87,8 @@ impl Run {
     pub(super) fn watch_lost_response(&mut self, due: &Due, request: &Request) {
         if let Some(test) = &mut self.test
             && due.fault.kind == Kind::LostResponse
+            && let Some(key) = request.key()
         {
-            let key = (request.conn, request.correlation_id);
             test.losses.insert(key, (due.id, self.cluster.now()));
         }
     }

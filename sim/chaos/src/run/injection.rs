@@ -2,13 +2,14 @@
 
 use trialog_sim_base::faults::Scope;
 use trialog_sim_env::plan::NodeTarget;
-use trialog_wire::ids::ConnId;
+use trialog_wire::ids::{ConnId, NodeId};
 
 use super::{ELECTION_TIME, Output, Phase, Run, TICK};
 use crate::faults::{
-    Aim, Batch, Condition, Disruption, Due, Fit, Kind, Moment, Planned, Request, Target, Trigger,
+    Aim, Batch, Condition, Disruption, Due, Fit, Kind, Moment, Planned, Recipient, Request, Script,
+    Target, Trigger,
 };
-use crate::history::Action;
+use crate::history::{Action, Process};
 use crate::proxy::{Connection, Observed};
 
 impl Run {
@@ -23,13 +24,16 @@ impl Run {
         }
         if let Some(process) = request.process {
             self.readiness.on_action(now, process, action);
+            self.dependencies
+                .broker_conns
+                .insert(process, connection.id);
         }
         if self.is_waiting() && matches!(action, Action::Read | Action::Write) {
             self.begin_faults();
         }
         self.count(&request);
         // A request to a broker that is down would waste the fault.
-        if self.is_healed() || !self.cluster.view().serves(request.node) {
+        if self.is_healed() || !self.cluster.view().serves(connection.node) {
             return;
         }
         if let Some(due) = self.take_planned_fault(&request) {
@@ -44,7 +48,8 @@ impl Run {
     /// Call after a response has been relayed.
     pub(super) fn on_response(&mut self, connection: &mut Connection, correlation_id: i32) {
         self.rearm_lost_response(connection.id, correlation_id);
-        for (due, request) in self.script.on_response(connection.id, correlation_id) {
+        let key = Some((connection.id, correlation_id));
+        for (due, request) in self.script.on_response(|request| request.key() == key) {
             if !self.is_healed() {
                 self.inject_planned(&due, connection, &request);
             }
@@ -60,6 +65,7 @@ impl Run {
                 .waits_for(now, Condition::CommittedWithoutResult)
                 && self.has_exposed_input() == Some(true));
         self.inject_due_faults();
+        self.advance_call_draw();
         let Phase::Faults { schedule, .. } = &mut self.phase else {
             return;
         };
@@ -98,10 +104,11 @@ impl Run {
         let batches = Vec::from_iter(batches);
         Request {
             action: observed.action,
-            conn: connection.id,
-            correlation_id: observed.correlation_id,
-            node: connection.node,
-            client: observed.client,
+            recipient: Recipient::Broker {
+                conn: connection.id,
+                correlation_id: observed.correlation_id,
+                client: observed.client,
+            },
             process: history.clients[observed.client].process,
             group: observed.group,
             is_test_input: !batches.is_empty()
@@ -112,6 +119,14 @@ impl Run {
     }
 
     fn take_planned_fault(&mut self, request: &Request) -> Option<Due> {
+        let mut script = std::mem::take(&mut self.script);
+        let due = self.take_due(&mut script, request);
+        self.script = script;
+        due
+    }
+
+    /// The first fault of `script` that comes at this request.
+    pub(super) fn take_due(&self, script: &mut Script, request: &Request) -> Option<Due> {
         let now = self.now();
         // These requests were sent before the process got its last fault.
         if request
@@ -120,12 +135,9 @@ impl Run {
         {
             return None;
         }
-        let mut script = std::mem::take(&mut self.script);
-        let due = script.on_request(now, request, |kind, condition| {
+        script.on_request(now, request, |kind, condition| {
             self.holds(condition, kind, request)
-        });
-        self.script = script;
-        due
+        })
     }
 
     fn take_drawn_fault(&mut self, request: &Request) -> Option<Planned> {
@@ -135,7 +147,10 @@ impl Run {
         let mut taken = std::mem::take(schedule);
         let fault = taken.take_due(self.now(), Some(request.action), |kind| match kind {
             Kind::Instance(_) => {
-                request.process.is_some() && self.holds(Condition::AtWork, kind, request)
+                let has_turn = self.is_exposed || !self.dependencies.draw.has_turn();
+                has_turn
+                    && request.process.is_some()
+                    && self.holds(Condition::AtWork, kind, request)
             }
             Kind::LostResponse => request.gets_response,
             _ => true,
@@ -153,7 +168,7 @@ impl Run {
             condition: due.condition,
         };
         if let Some(first) = self.inject(&due.fault, connection, request, occasion) {
-            self.on_planned_fault(due, first, Some(request.conn));
+            self.on_planned_fault(due, first, Some(connection.id));
             self.watch_lost_response(due, request);
         }
     }
@@ -185,39 +200,30 @@ impl Run {
         let (now, first, at) = (self.now(), self.faults().len(), self.saved_time(true));
         let mut anchor = self.anchor(fault.kind, request, occasion.condition);
         anchor.moment = occasion.moment;
-        let clients = &mut self.history.clients;
+        let client = request.client()?;
         match (fault.kind, request.process) {
             (Kind::LostResponse, _) if !connection.lose_response() => return None,
             // The response may outrun the crash, and a test has no second fault to make up for it.
             (Kind::CoordinatorCrash, _) if self.test.is_some() => _ = connection.lose_response(),
             (Kind::ForcedRebalance, _) => self
                 .evictions
-                .add(clients.take_members(request.client), now),
+                .add(self.history.clients.take_members(client), now),
             (Kind::Instance(_), None) => return None,
             (Kind::Instance(disruption), Some(process)) => {
-                self.outputs
-                    .push(Output::Disrupt(process, disruption, fault.duration));
-                self.effects
-                    .watch(now, connection.id, disruption, fault.duration);
-                if disruption == Disruption::Pause {
-                    self.evictions
-                        .add(clients.take_members_of(process), now + 5 * TICK);
-                    self.readiness.on_disrupted(process, now + fault.duration);
-                } else {
-                    self.readiness.on_disrupted(process, u64::MAX);
-                }
+                self.disrupt(process, disruption, fault.duration, Some(connection.id));
             }
+            (Kind::Dependency(_), _) => self.inject_outage(None, fault.duration, None),
             _ => {}
         }
-        let client = clients[request.client].name.clone();
+        let client = self.history.clients[client].name.clone();
         let trigger = Trigger {
-            node: request.node,
+            node: connection.node,
             instance: request.process.map_or(1, |process| process.instance),
             occasion: occasion.describe(request.action, &client),
             client,
         };
         if matches!(fault.kind, Kind::Cluster(_)) {
-            let fault = aimed_at_broker(fault, request);
+            let fault = aimed_at_broker(fault, connection.node);
             self.injector
                 .inject_untargeted(&mut self.cluster, &fault, &trigger.occasion);
         } else {
@@ -231,6 +237,29 @@ impl Run {
             self.failover = now..now + fault.duration.min(self.session() + ELECTION_TIME);
         }
         Some(first)
+    }
+
+    /// `conn` is a connection of the process to a broker, which shows whether the fault reaches it.
+    pub(super) fn disrupt(
+        &mut self,
+        process: Process,
+        disruption: Disruption,
+        duration: u64,
+        conn: Option<ConnId>,
+    ) {
+        let now = self.now();
+        self.outputs
+            .push(Output::Disrupt(process, disruption, duration));
+        if let Some(conn) = conn {
+            self.effects.watch(now, conn, disruption, duration);
+        }
+        if disruption == Disruption::Pause {
+            let members = self.history.clients.take_members_of(process);
+            self.evictions.add(members, now + 5 * TICK);
+            self.readiness.on_disrupted(process, now + duration);
+        } else {
+            self.readiness.on_disrupted(process, u64::MAX);
+        }
     }
 }
 
@@ -267,10 +296,10 @@ impl Occasion {
 }
 
 /// A fault of the simulator for which the plan names no node hits the broker that has the request.
-fn aimed_at_broker(fault: &Planned, request: &Request) -> Planned {
+fn aimed_at_broker(fault: &Planned, node: NodeId) -> Planned {
     let mut fault = fault.clone();
     if fault.is_node_drawn && matches!(fault.kind.scope(), Scope::Node | Scope::Link) {
-        let broker = Target::Node(NodeTarget::Id(request.node.0.unsigned_abs() as usize));
+        let broker = Target::Node(NodeTarget::Id(node.0.unsigned_abs() as usize));
         let drawn = std::mem::replace(&mut fault.node, broker);
         if fault.peer == fault.node {
             fault.peer = drawn;

@@ -137,6 +137,7 @@ impl Run {
         if self.heal_at.take_if(|at| *at <= now).is_some() {
             self.cluster.heal();
         }
+        self.end_call_faults(is_healed);
         self.resume_held_requests();
         self.evict_terminated_members();
         self.evictions.advance(&mut self.cluster);

@@ -88,7 +88,8 @@ impl Run {
             }
             connection.on_close(self.now(), &mut self.history);
             self.effects.on_closed(self.now(), conn);
-            self.script.on_closed(conn);
+            self.script
+                .on_closed(|request| request.key().is_some_and(|(other, _)| other == conn));
             self.cluster.close(conn);
             self.outputs.push(Output::Close(conn));
         }

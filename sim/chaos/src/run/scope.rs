@@ -95,6 +95,7 @@ impl Run {
         idle_faults: usize,
     ) -> Coverage {
         let mut coverage = self.hits.coverage();
+        self.list_calls(&mut coverage);
         self.list_properties(scope, figures, findings, &mut coverage);
         let not_covered = &mut coverage.not_covered;
         if idle_faults > 0 {

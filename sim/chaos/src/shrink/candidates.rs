@@ -1,10 +1,12 @@
 //! Derives plans with fewer, earlier or better aimed faults from those of a run.
 
+use crate::history::Action;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::text::Nanos;
 
 use crate::faults::{
-    Anchor, CONDITION_TIMEOUT, COUNT_TIMEOUT, Condition, Disruption, Kind, TimedFault,
+    Anchor, CONDITION_TIMEOUT, COUNT_TIMEOUT, CallFault, Condition, Disruption, Kind, Moment,
+    TimedFault,
 };
 
 type Faults = Vec<TimedFault>;
@@ -40,7 +42,8 @@ pub fn initial(faults: &[TimedFault], suspects: &[usize], jobs: usize) -> Vec<(F
         let fault = &faults[*index];
         let is_of_instance = matches!(fault.kind, Kind::Instance(_));
         let is_kill = fault.kind == Kind::Instance(Disruption::Kill);
-        (!is_kill, !is_of_instance, fault.on.is_none())
+        let is_at_call = fault.on.as_ref().is_some_and(Anchor::is_external);
+        (!is_at_call, !is_kill, !is_of_instance, fault.on.is_none())
     });
     let all = prime.iter().copied().chain(others);
     let guesses = distinct(faults, all, prime.len() + jobs.clamp(4, 12));
@@ -50,7 +53,12 @@ pub fn initial(faults: &[TimedFault], suspects: &[usize], jobs: usize) -> Vec<(F
             .map(|index| (alone(*index), 1)),
     );
 
-    plans.extend(prime.iter().map(|index| (vec![faults[*index].clone()], 1)));
+    plans.extend(chains(faults, &suspects).map(|plan| (plan, 2)));
+    plans.extend(
+        prime
+            .iter()
+            .map(|index| (relinked(&faults[*index..=*index]), 1)),
+    );
     if let Some(&first) = prime.first() {
         let end = faults.len().min(first + 2);
         plans.push((moved(&faults[first.saturating_sub(1)..=first], EARLY), 1));
@@ -79,7 +87,7 @@ pub fn reductions(faults: &[TimedFault]) -> Vec<Faults> {
     for size in [count.div_ceil(2), count.div_ceil(4), finest] {
         for first in (0..count).step_by(size) {
             let rest = [&faults[..first], &faults[count.min(first + size)..]].concat();
-            plans.extend([moved(&rest, EARLY), rest]);
+            plans.extend([moved(&rest, EARLY), relinked(&rest)]);
         }
     }
     plans.retain(|plan| plan != faults);
@@ -120,11 +128,31 @@ pub fn variations(faults: &[TimedFault], original: &[TimedFault]) -> Vec<Faults>
                 .retain(|new| new.condition != anchor.condition || new.deadline == anchor.deadline);
         }
         let met = original.iter().filter_map(|fault| fault.on.as_ref());
-        let suits = |other: &&Anchor| other.request.is_some_and(|own| fault.kind.waits_for(own));
+        let suits = |other: &&Anchor| {
+            let is_direct = |action: Action| action.is_external() && fault.kind.is_of_instance();
+            other
+                .request
+                .is_some_and(|action| fault.kind.waits_for(action) || is_direct(action))
+        };
+        let has_moments = fault.kind != Kind::Dependency(CallFault::LostReply);
+        if anchor.request == Some(Action::Call) && has_moments {
+            anchors.push(Anchor {
+                moment: anchor.moment.xor(Some(Moment::Response)),
+                ..anchor.clone()
+            });
+        }
         anchors.extend(met.filter(suits).map(|other| Anchor {
             request: other.request,
             group: other.group.clone(),
             topic: other.topic.clone(),
+            dependency: other.dependency.clone(),
+            pattern: other.pattern.clone(),
+            bytes: other.bytes,
+            moment: if other.is_external() {
+                other.moment.filter(|_| has_moments)
+            } else {
+                anchor.moment
+            },
             ..without_counts(anchor)
         }));
         for anchor in anchors {
@@ -167,6 +195,33 @@ pub fn start(faults: &[TimedFault]) -> u64 {
     faults.first().map_or(0, time)
 }
 
+/// Each fault that followed a fault of a dependency, together with that one. Suspects come first.
+fn chains(faults: &[TimedFault], suspects: &[usize]) -> impl Iterator<Item = Faults> {
+    let pairs = (0..faults.len()).filter_map(|index| Some([leader(faults, index)?, index]));
+    let mut pairs = Vec::from_iter(pairs);
+    pairs.sort_by_key(|pair| !pair.iter().any(|index| suspects.contains(index)));
+    let pairs = pairs.into_iter().take(SUSPECTS_MAX);
+    pairs.map(|pair| moved(&pair.map(|index| faults[index].clone()), EARLY))
+}
+
+/// The index of the fault that the one at `index` follows.
+fn leader(faults: &[TimedFault], index: usize) -> Option<usize> {
+    faults[index].on.as_ref().filter(|anchor| anchor.follows)?;
+    let mut earlier = faults[..index].iter();
+    earlier.rposition(|fault| matches!(fault.kind, Kind::Dependency(_)))
+}
+
+/// A fault that has lost its leader comes at its own time.
+fn relinked(faults: &[TimedFault]) -> Faults {
+    let mut plan = faults.to_vec();
+    for (index, fault) in plan.iter_mut().enumerate() {
+        if let Some(anchor) = &mut fault.on {
+            anchor.follows = leader(faults, index).is_some();
+        }
+    }
+    plan
+}
+
 /// The faults from no later than `start` on, without long gaps.
 fn moved(faults: &[TimedFault], start: u64) -> Faults {
     let mut plan = Faults::new();
@@ -184,7 +239,7 @@ fn moved(faults: &[TimedFault], start: u64) -> Faults {
             ..fault.clone()
         });
     }
-    plan
+    relinked(&plan)
 }
 
 /// A count and a record belong to their time. Which instance has the work differs between runs.
@@ -203,7 +258,8 @@ fn distinct(faults: &[TimedFault], indexes: impl Iterator<Item = usize>, max: us
     let signature = |index: usize| {
         let anchor = faults[index].on.as_ref();
         let aim = anchor.map(|on| (on.request, &on.group, &on.topic, on.condition));
-        (faults[index].kind, aim)
+        let call = anchor.map(|on| (&on.dependency, &on.pattern, on.bytes, on.moment));
+        (faults[index].kind, aim, call)
     };
     let mut kept = Vec::new();
     for index in indexes {

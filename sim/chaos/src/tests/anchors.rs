@@ -13,7 +13,7 @@ use crate::rule::{Feed, Inputs, Origin, Rule, Sink, Source};
 use crate::verdict::Cause;
 use crate::{Output, Report, Settings};
 
-fn with_plan(text: &str, settings: Settings) -> Settings {
+pub(super) fn with_plan(text: &str, settings: Settings) -> Settings {
     let plan: Plan = text.parse().unwrap();
     let faults = Selection {
         timed: plan.faults,
@@ -64,7 +64,7 @@ fn count_until_fault(client: &mut Client, act: impl Fn(&mut Client)) -> usize {
     count.expect("a fault")
 }
 
-fn saved(report: &Report) -> String {
+pub(super) fn saved(report: &Report) -> String {
     Plan::default().with_only(report.saved_faults()).to_json()
 }
 

@@ -14,7 +14,7 @@ use super::finding::{Findings, Occasion, Suspect};
 use super::path::{self, Step, Trail};
 use super::results::has_succeeded;
 use super::route::{Hop, Route};
-use super::{Cause, Ending, Evidence};
+use super::{Cause, Ending, Evidence, calls};
 use crate::history::{Attempt, CommitKind, Id, Located, ShareState};
 use crate::report::counted;
 use crate::rule::Sink;
@@ -116,6 +116,13 @@ impl<'r, 'a> Blame<'r, 'a> {
                 if let Some(occasion) = self.interruption(case, diagnosis.cause, &records) {
                     suspect.occasion = occasion;
                 }
+                if diagnosis.cause == Cause::CommitBeforeProcessing
+                    && self.has_moved_on(case, &records)
+                    && let Some(occasion) = calls::failure(self.evidence, case.hop().record, &trail)
+                {
+                    diagnosis.cause = Cause::SkippedAfterFailedCall;
+                    suspect.occasion = occasion;
+                }
                 if !is_traced {
                     suspect.client = None;
                     // The stage is unknown, but one group may work on all of them.
@@ -171,7 +178,12 @@ impl<'r, 'a> Blame<'r, 'a> {
                 };
                 let mut diagnosis = cause.into();
                 let mut suspect = self.suspect(case, &trail, 0, &mut diagnosis);
-                if cause == Cause::ExternalEffect && trail.count == 1 {
+                if cause == Cause::ExternalEffect
+                    && let Some(occasion) = calls::retry(self.evidence, record, &trail)
+                {
+                    diagnosis.cause = Cause::RetriedCall;
+                    suspect.occasion = occasion;
+                } else if cause == Cause::ExternalEffect && trail.count == 1 {
                     diagnosis = Cause::EffectRepeatedInProcess.into();
                 } else if cause == Cause::ExternalEffect {
                     diagnosis = self.zombie(case, &mut suspect).unwrap_or(diagnosis);

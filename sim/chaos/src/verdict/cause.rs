@@ -261,6 +261,9 @@ causes! {
     CommitBeforeProcessing "missing" [Application, Setting]: "committed {} without a result",
         "The offset was committed, by hand or automatically, while the record was unprocessed or in a buffer, or while its output was queued. Or the application has dropped the record.",
         "Commit an offset only after its result is stored; a send counts once it is acknowledged. {late_commit}";
+    SkippedAfterFailedCall "missing" [Application]: "committed {} without a result, after a dependency had failed",
+        "A call failed or could not connect while the application had the record, and the application went on to later records.",
+        "Retry the call until it succeeds, or exit without a commit. Commit an offset only after the service has confirmed its result.";
     AcknowledgeBeforeProcessing "missing" [Application, Setting]: "acknowledged {} without a result",
         "The record was accepted before it was processed, or was rejected. In implicit mode, the next poll accepts all records.",
         "{explicit_accept} Accept a record after its result is stored, and release it after a temporary error.";
@@ -294,6 +297,9 @@ causes! {
     Zombie "repeated" [Application]: "was paused with {}, which then got a second result",
         "The paused instance went on after it had lost the partition, and stored its result beside that of the new owner. A stored offset does not stop it, because it had read that offset before.",
         "Fence the old owner in the store: in the transaction of each result, advance the offset only if it still has the value that this instance has read, and roll back otherwise. A unique constraint on the id, or an idempotency key, also rejects the second result.";
+    RetriedCall "repeated" [Application, Library]: "has several results for {}, after a call whose outcome it could not know",
+        "The service handled a call whose reply was lost or late. The application or its driver took that for a failure, and called again.",
+        "Make the call idempotent: send the record's id as an idempotency key, or store it under a unique constraint.";
     ExternalEffect "repeated" [Application]: "processed {} more than once",
         "After a restart or a rebalance, a consumer repeats the records since its last saved offset. No Kafka transaction covers a file, a database or a share group.",
         "Store each record's id or offset together with its result, and skip the records that you already have. Let the store enforce that, as with a unique constraint, so that it also fences an instance that was paused.";

@@ -2,6 +2,7 @@
 
 mod advice;
 mod blame;
+mod calls;
 mod cause;
 mod consumers;
 mod drops;

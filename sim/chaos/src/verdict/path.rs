@@ -14,7 +14,8 @@ use crate::report::{counted, seconds};
 /// One event on a record's path. These are its fields in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Step {
-    /// `stored`, `received`, `committed`, `sent`, `acknowledged`, `failed`, `error`, `fault` or `end`.
+    /// `stored`, `received`, `committed`, `sent`, `acknowledged`, `failed`, `error`, `call`, `mark`,
+    /// `fault` or `end`.
     pub kind: &'static str,
     /// The end has no time.
     pub at_ms: Option<u64>,
@@ -32,7 +33,7 @@ pub struct Trail {
 }
 
 impl Step {
-    fn new(kind: &'static str, at: u64, text: String) -> Step {
+    pub(super) fn new(kind: &'static str, at: u64, text: String) -> Step {
         Step {
             kind,
             at_ms: Some(at / MILLISECOND),
@@ -154,6 +155,7 @@ pub fn of_stored(
         at,
         format!("received by {reader}{repeats}"),
     ));
+    steps.extend(super::calls::steps(history, located, trail));
     let reads = history.reads.partitions.get(&partition).into_iter();
     let mut commits = reads.flat_map(|reads| reads.commits_of(client));
     if let [group] = groups

@@ -85,7 +85,7 @@ impl<'r, 'a> Blame<'r, 'a> {
         let endings = [Disruption::Kill, Disruption::Restart].map(|how| Kind::Instance(how).name());
         let faults = self.evidence.faults.iter().enumerate();
         faults
-            .filter(|(_, fault)| fault.instance == Some(instance))
+            .filter(|(_, fault)| fault.instance == Some(instance) && !fault.is_of_dependency())
             .filter(|(_, fault)| (from..=until).contains(&fault.at_ns))
             .min_by_key(|(_, fault)| !endings.contains(&fault.kind.as_str()))
             .map(|(index, _)| index)
