@@ -28,9 +28,9 @@ const VERDICT: &str = "The verdict";
 #[derive(Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("application").args(["command", "start_command"]))]
 #[command(group = clap::ArgGroup::new("several_runs").args(["seeds", "shrink", "plan"]).multiple(true))]
-#[command(group = clap::ArgGroup::new("sink").args(["output", "processed", "processed_command"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("sink").args(["output", "processed", "processed_command", "processed_by_test"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("origin").args(["input", "expected", "expected_command"]).multiple(true))]
-#[command(group = clap::ArgGroup::new("input_use").args(["output", "processed", "processed_command", "feed", "check_command"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("input_use").args(["output", "processed", "processed_command", "processed_by_test", "feed", "check_command"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("output_use").args(["input", "expected", "expected_command", "ordered", "unique"]).multiple(true))]
 pub struct Args {
     /// The application. It gets KAFKA_BOOTSTRAP_SERVERS, which also replaces {bootstrap} in its arguments. Without one, the cluster runs until Ctrl-C.
@@ -81,8 +81,8 @@ pub struct Args {
     /// A plan in JSON, with nodes, properties, topics and faults, such as the plan.json that every run saves.
     #[arg(long, value_name = "FILE")]
     pub plan: Option<PathBuf>,
-    /// Serve one test, which arms faults and requests the verdict over HTTP. Prints the addresses and a token as JSON, and runs until stdin closes.
-    #[arg(long, conflicts_with_all = ["application", "seeds", "shrink", "reset_command", "plan", "duration", "until_covered", "faults", "without", "disrupt", "expected", "expected_command", "processed", "processed_command", "check_command", "json", "junit"])]
+    /// Serve one test, which arms faults, starts the application if there is one, and requests the verdict over HTTP. Prints the addresses and a token as JSON, and runs until stdin closes.
+    #[arg(long, conflicts_with_all = ["seeds", "shrink", "plan", "duration", "until_covered", "faults", "without", "disrupt", "wait", "json", "junit"])]
     pub test_api: bool,
 
     /// Number of nodes, 1 to 7. Default: 3.
@@ -166,6 +166,9 @@ pub struct Args {
     /// A shell command that prints all processed ids, one on each line, such as a database query. It runs several times.
     #[arg(long, value_name = "COMMAND", requires = "origin", conflicts_with = "processed", help_heading = VERDICT)]
     pub processed_command: Option<String>,
+    /// The test sends the processed ids with its request for the verdict. It must state --expect.
+    #[arg(long, requires_all = ["test_api", "origin", "expect"], conflicts_with_all = ["processed", "processed_command"], help_heading = VERDICT)]
+    pub processed_by_test: bool,
     /// Your own check: a shell command that gets the ids of --input on stdin, and exits with 0 if the application's state is right, or 1 if not. It is repeated until it passes or --recovery ends.
     #[arg(long, value_name = "COMMAND", value_parser = shell_command, help_heading = VERDICT)]
     pub check_command: Option<String>,

@@ -27,6 +27,8 @@ struct Shared {
     transcript: Transcript,
     now: u64,
     observer: Option<LineObserver>,
+    /// The pipes that have not ended.
+    pipes: usize,
 }
 
 impl Capture {
@@ -62,7 +64,7 @@ impl Capture {
     /// Waits for the last lines of the processes, which must have ended.
     pub fn finish(&self) -> Transcript {
         let started = Instant::now();
-        while Arc::strong_count(&self.0) > 1 && started.elapsed() < DRAIN_TIMEOUT {
+        while self.lock().pipes > 0 && started.elapsed() < DRAIN_TIMEOUT {
             thread::sleep(Duration::from_millis(10));
         }
         std::mem::take(&mut self.lock().transcript)
@@ -75,6 +77,7 @@ impl Capture {
         instance: usize,
     ) {
         let capture = self.clone();
+        capture.lock().pipes += 1;
         thread::spawn(move || {
             let mut buffer = [0; 8192];
             let mut line = Vec::new();
@@ -97,6 +100,7 @@ impl Capture {
             if !line.is_empty() {
                 capture.add(instance, &line);
             }
+            capture.lock().pipes -= 1;
         });
     }
 

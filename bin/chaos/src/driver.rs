@@ -1,12 +1,15 @@
-//! The event loop of a run that starts the application: supervises its processes, and ends the run.
+//! The event loop of a run: supervises the application's processes, passes on the calls of a test,
+//! and ends the run.
 
-use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use trialog_chaos::Run;
+use serde_json::Value;
+use trialog_chaos::{Report, Run};
 use trialog_runs::saved_run::RunRecorder;
-use trialog_terminal::exit::{self, Failure};
+use trialog_terminal::exit;
+use trialog_terminal::exit::Failure;
 
 use super::args::Args;
 use super::check::Check;
@@ -14,7 +17,9 @@ use super::instances::Instances;
 use super::processed::ProcessedFile;
 use super::query::Query;
 use super::relay::Relay;
-use super::sockets::SocketEvent;
+use super::sharing::Decoy;
+use super::sockets::{Change, Peer, SocketEvent};
+use super::test_api::{Call, Caller, Session};
 
 const SUPERVISION_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the sockets of an application that has ended may take to deliver its last requests.
@@ -22,6 +27,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub enum Event {
     Socket(SocketEvent),
+    Call(Call, Caller),
+    /// For a test, also the end of its stdin.
     Interrupt,
 }
 
@@ -31,28 +38,17 @@ impl From<SocketEvent> for Event {
     }
 }
 
-/// What only the driver knows about a run.
-pub struct Observations {
-    /// The failure of the application's command.
-    pub failure: Option<String>,
-    /// The reasons for which the run cannot pass.
-    pub lacking: Vec<String>,
-    /// Why TLS or SASL rejected connections.
-    pub rejections: BTreeSet<String>,
-    /// The user's check has used the brokers.
-    pub has_check_connected: bool,
-}
-
 pub struct Driver<'a> {
     args: &'a Args,
     run: &'a mut Run,
-    recorder: &'a mut RunRecorder,
     instances: Instances<'a>,
     processed: Option<ProcessedFile<'a>>,
     queries: Vec<Query<'a>>,
     /// Until it has had its last run.
     check: Option<Check<'a>>,
     relay: Relay<'a>,
+    /// Set if the run serves a test, which decides when the faults end.
+    test: Option<Session<'a>>,
     /// The reasons for which the run cannot pass. The first one ends it.
     lacking: Vec<String>,
     started: Instant,
@@ -71,6 +67,8 @@ enum State {
     Draining {
         until: Instant,
     },
+    /// The application has ended. A test has yet to request the verdict.
+    Recovered,
     Done,
 }
 
@@ -78,21 +76,21 @@ impl<'a> Driver<'a> {
     pub fn new(
         args: &'a Args,
         run: &'a mut Run,
-        recorder: &'a mut RunRecorder,
         instances: Instances<'a>,
         processed: Option<ProcessedFile<'a>>,
         queries: Vec<Query<'a>>,
+        check: Option<Check<'a>>,
         relay: Relay<'a>,
     ) -> Driver<'a> {
         Driver {
             args,
             run,
-            recorder,
             instances,
             processed,
             queries,
-            check: None,
+            check,
             relay,
+            test: args.test_api.then(|| Session::new(args)),
             lacking: Vec::new(),
             started: Instant::now(),
             is_interrupted: false,
@@ -101,48 +99,96 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Runs until the application has ended.
+    /// Runs until the application has ended. `None` if a test has ended without requesting the verdict.
     pub fn drive(
-        mut self,
+        &mut self,
         events: &Receiver<Event>,
-        check: Option<Check<'a>>,
-    ) -> Result<Observations, Failure> {
-        self.check = check;
+        recorder: &mut RunRecorder,
+        decoy: Option<Decoy<'_>>,
+    ) -> Result<Option<Report>, Failure> {
         let mut supervised = self.started;
         while self.state != State::Done {
-            let event = self.relay.next_event(self.run, events);
-            self.instances.capture.set_time(self.run.now());
-            match event {
-                Some(Event::Socket(event)) => self.relay.on_socket(self.run, event)?,
-                Some(Event::Interrupt) => self.on_interrupt()?,
-                None => {}
+            if self.step(events)?.is_break() {
+                return Ok(None);
             }
-            self.relay
-                .carry_out(self.run, |process, disruption, duration| {
-                    self.instances.disrupt(process, disruption, duration)
-                });
             if supervised.elapsed() >= SUPERVISION_INTERVAL {
                 supervised = Instant::now();
                 self.supervise()?;
+                self.run
+                    .take_steps(|incarnation| recorder.record(incarnation));
             }
         }
+        let report = self.finish(decoy);
+        self.run
+            .take_steps(|incarnation| recorder.record(incarnation));
+        Ok(Some(report))
+    }
+
+    /// Gives a test its verdict. The cluster then serves without checks until that test ends, so
+    /// that it can read its topics and close its clients.
+    pub fn serve_test(&mut self, events: &Receiver<Event>, result: &Value) -> Result<(), Failure> {
+        self.test
+            .iter_mut()
+            .for_each(|test| test.on_verdict(result));
+        while self.step(events)?.is_continue() {
+            self.run.take_steps(|_| {});
+        }
+        Ok(())
+    }
+
+    /// Handles at most one event. Breaks when a test has ended.
+    fn step(&mut self, events: &Receiver<Event>) -> Result<ControlFlow<()>, Failure> {
+        let event = self.relay.next_event(self.run, events);
+        self.instances.capture.set_time(self.run.now());
+        match event {
+            Some(Event::Socket(mut event)) => {
+                if let Change::Opened { peer, .. } = &mut event.1
+                    && self.state == State::Done
+                {
+                    *peer = Peer::Check;
+                }
+                self.relay.on_socket(self.run, event)?;
+            }
+            Some(Event::Call(call, caller)) => {
+                let test = self.test.as_mut().expect("only a test has an interface");
+                test.on_call(call, caller, self.run, &mut self.instances);
+            }
+            Some(Event::Interrupt) if self.test.is_some() => return Ok(ControlFlow::Break(())),
+            Some(Event::Interrupt) => self.on_interrupt()?,
+            None => {}
+        }
+        self.relay
+            .carry_out(self.run, |process, disruption, duration| {
+                self.instances.disrupt(process, disruption, duration)
+            });
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// The run's report, with what only the driver knows.
+    fn finish(&mut self, decoy: Option<Decoy<'_>>) -> Report {
+        let mut lacking = std::mem::take(&mut self.lacking);
         if self
             .relay
             .written_at
             .is_some_and(|at| self.instances.was_killed_near(at))
         {
-            self.lacking.push("the application was killed while it still wrote, at the limit of 30 s after SIGTERM; lower the load, or see --wait".to_owned());
+            lacking.push("the application was killed while it still wrote, at the limit of 30 s after SIGTERM; lower the load, or see --wait".to_owned());
         }
-        self.lacking.extend(self.instances.control_failure);
-        for query in self.queries {
-            self.lacking.extend(query.finish(self.run).err());
+        lacking.extend(self.instances.control_failure.take());
+        for query in self.queries.drain(..) {
+            lacking.extend(query.finish(self.run).err());
         }
-        Ok(Observations {
-            failure: self.instances.failure,
-            lacking: self.lacking,
-            rejections: self.relay.rejections,
-            has_check_connected: self.relay.has_check_connected,
-        })
+        let sharing =
+            decoy.and_then(|decoy| decoy.inspect(self.run, self.relay.has_check_connected));
+        let mut report = self.run.finish(self.instances.failure.take());
+        // A rejection matters only as the reason for a run that has tested too little.
+        if !report.lacking.is_empty() {
+            report.lacking.splice(..0, self.relay.rejections.clone());
+        }
+        report
+            .lacking
+            .splice(..0, sharing.into_iter().chain(lacking));
+        report
     }
 
     fn on_interrupt(&mut self) -> Result<(), Failure> {
@@ -174,8 +220,19 @@ impl<'a> Driver<'a> {
         self.instances.start_due()?;
         self.announce();
         let has_faults = self.run.is_healed() || !self.run.faults().is_empty();
+        let has_faults = has_faults || self.test.is_some();
         self.lacking
             .extend(self.relay.load.advance(has_faults).err());
+        let failures = [&self.instances.failure, &self.instances.control_failure];
+        if let Some(test) = &mut self.test {
+            let failure = failures.into_iter().flatten().chain(&self.lacking).next();
+            if let Some(why) = failure.map(String::as_str).or(self.run.proxy_failure()) {
+                test.on_failure(why);
+            }
+            if !test.is_testing() {
+                self.run.end_faults_of_test();
+            }
+        }
         if self.run.is_healed() && !self.run.is_complete() {
             for query in &mut self.queries {
                 query.poll(self.run);
@@ -195,19 +252,23 @@ impl<'a> Driver<'a> {
                     self.stop();
                 }
             }
-            State::Stopping if self.args.command.is_empty() => self.state = State::Done,
+            State::Stopping if self.args.command.is_empty() => self.state = State::Recovered,
             State::Stopping if self.instances.have_ended() => {
                 self.state = State::Draining {
                     until: Instant::now() + DRAIN_TIMEOUT,
                 }
             }
             State::Draining { until } if !self.relay.has_sockets() || until <= Instant::now() => {
-                self.state = State::Done
+                self.state = State::Recovered
             }
             _ => {}
         }
-        self.run
-            .take_steps(|incarnation| self.recorder.record(incarnation));
+        if self.state == State::Recovered {
+            self.test.iter_mut().for_each(Session::on_recovered);
+            if self.test.as_ref().is_none_or(Session::awaits_verdict) {
+                self.state = State::Done;
+            }
+        }
         if let Some(file) = &mut self.processed {
             file.read(self.state == State::Done, |id| self.run.on_processed(id))?;
             self.run.on_processed_read(self.run.now());
@@ -216,12 +277,25 @@ impl<'a> Driver<'a> {
     }
 
     fn is_over(&self) -> bool {
+        if let Some(test) = &self.test {
+            let is_finished = self.run.is_complete() || self.has_exited();
+            return self.has_failed() || (!test.is_testing() && is_finished);
+        }
         let has_command = !self.args.command.is_empty();
         let is_late = self.run.is_waiting()
             && self.started.elapsed() > Duration::from_nanos(self.args.startup.nanos());
         self.has_failed()
             || (has_command && (self.instances.have_ended() || is_late))
             || (self.run.is_complete() && (self.is_interrupted || (has_command && !self.args.wait)))
+    }
+
+    /// Whether the application has ended by itself. Inside a test, it has then closed its clients.
+    fn has_exited(&self) -> bool {
+        if self.instances.have_started() {
+            self.instances.have_ended()
+        } else {
+            self.run.has_closed_clients()
+        }
     }
 
     fn has_failed(&self) -> bool {
@@ -237,7 +311,7 @@ impl<'a> Driver<'a> {
         if self.check.is_none() || self.has_failed() || self.run.is_waiting() {
             return self.stop();
         }
-        let has_exited = !self.args.command.is_empty() && self.instances.have_ended();
+        let has_exited = self.has_exited();
         if has_exited || !self.run.is_complete() {
             self.run.end(has_exited);
         }
@@ -248,7 +322,7 @@ impl<'a> Driver<'a> {
         if let Some(mut check) = self.check.take().filter(|_| self.state == State::Checking) {
             self.run.on_checked(check.cancel());
         }
-        let has_exited = !self.args.command.is_empty() && self.instances.have_ended();
+        let has_exited = self.has_exited();
         if !has_exited {
             self.lacking.extend(self.relay.load.limit(Instant::now()));
         }
@@ -265,8 +339,11 @@ impl<'a> Driver<'a> {
             &mut self.announced,
             (self.run.faults().len(), self.run.is_healed()),
         );
-        self.run.faults()[faults..]
+        // In a test, the list shrinks if a fault has had no effect.
+        self.run
+            .faults()
             .iter()
+            .skip(faults)
             .for_each(trialog_seeds::warn);
         if self.run.is_healed() && !is_healed && self.state == State::Running {
             exit::say("the faults are over; the application catches up");

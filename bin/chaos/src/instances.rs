@@ -99,6 +99,8 @@ struct Instance {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
+    /// It waits for [`Instances::start`].
+    Unstarted,
     Down {
         until: Instant,
     },
@@ -131,9 +133,7 @@ impl<'a> Instances<'a> {
             },
             group: None,
             timed_out_at: None,
-            state: State::Down {
-                until: Instant::now(),
-            },
+            state: State::Unstarted,
         });
         Instances {
             args,
@@ -157,6 +157,12 @@ impl<'a> Instances<'a> {
             .all(|instance| instance.state == State::Ended)
     }
 
+    pub fn have_started(&self) -> bool {
+        self.list
+            .iter()
+            .any(|instance| instance.state != State::Unstarted)
+    }
+
     pub fn is_any_paused(&self) -> bool {
         self.list
             .iter()
@@ -171,11 +177,21 @@ impl<'a> Instances<'a> {
             .any(|at| at < time + GRACE / 6)
     }
 
+    /// Starts each instance that has never run.
+    pub fn start(&mut self) -> Result<(), Failure> {
+        self.start_those(|state| state == State::Unstarted)
+    }
+
+    /// Starts each instance whose downtime is over.
     pub fn start_due(&mut self) -> Result<(), Failure> {
+        self.start_those(|state| matches!(state, State::Down { until } if until <= Instant::now()))
+    }
+
+    fn start_those(&mut self, is_due: impl Fn(State) -> bool) -> Result<(), Failure> {
         // A connection of a new process must wait for its entry.
         let mut owners = self.owners.lock();
         for instance in &mut self.list {
-            if matches!(instance.state, State::Down { until } if until <= Instant::now()) {
+            if is_due(instance.state) {
                 let group = Group::start(
                     self.args,
                     self.access,
@@ -207,7 +223,7 @@ impl<'a> Instances<'a> {
                     until: Instant::now() + duration,
                 };
             }
-            (Disruption::Pause, _) | (_, State::Down { .. } | State::Ended) => {}
+            (Disruption::Pause, _) | (_, State::Unstarted | State::Down { .. } | State::Ended) => {}
             (Disruption::Kill, _) => instance.stop(Signal::KILL, Some(duration)),
             (Disruption::Restart, _) => instance.stop(Signal::TERM, Some(duration)),
         }
@@ -353,7 +369,8 @@ impl Group {
                 command.env("PWD", folder);
             }
             let is_captured = args.record_payloads || !args.dependencies.mark.is_empty();
-            match (is_captured, args.json) {
+            // The stdout and stdin of a run for a test belong to that test.
+            match (is_captured, args.json || args.test_api) {
                 (true, true) => capture.spawn(&mut command, instance, io::stderr()),
                 (true, false) => capture.spawn(&mut command, instance, io::stdout()),
                 (false, true) => command.stdout(io::stderr()).spawn(),
@@ -365,7 +382,8 @@ impl Group {
             None => Reach::Descendants,
         };
         // A background process group that reads the terminal is stopped.
-        let reaper = if io::stdin().is_terminal() || instance > 1 || args.worker.is_some() {
+        let is_stdin_taken = instance > 1 || args.worker.is_some() || args.test_api;
+        let reaper = if io::stdin().is_terminal() || is_stdin_taken {
             File::open("/dev/null").and_then(|empty| Reaper::start(reach, empty.as_fd(), spawn))
         } else {
             Reaper::start(reach, io::stdin().as_fd(), spawn)

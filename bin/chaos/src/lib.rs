@@ -44,10 +44,11 @@ use std::time::{Duration, Instant, SystemTime};
 use trialog_chaos::plan::Plan;
 use trialog_chaos::{Run, Settings};
 use trialog_platform as platform;
-use trialog_runs::saved_run::RunRecorder;
-use trialog_runs::source::unwritable;
-use trialog_terminal::exit::{self, Failure};
-use trialog_terminal::signals;
+use trialog_runs::saved_run::{RunRecorder};
+use trialog_runs::source::{unwritable};
+use trialog_sim::{Verdict};
+use trialog_terminal::{exit, signals};
+use trialog_terminal::exit::{Failure};
 
 pub use args::Args;
 use check::Check;
@@ -55,6 +56,7 @@ use dependencies::Ports;
 use driver::{Driver, Event};
 use instances::{Access, Instances};
 use load::Load;
+use outcome::Outcome;
 use processed::ProcessedFile;
 use query::Query;
 use relay::Relay;
@@ -88,7 +90,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             kinds: Some(BTreeSet::new()),
             ..Plan::default()
         };
-        return test_api::run(&args, &plan, settings::of(&args, &plan)?);
+        return run_seed(&args, &plan, settings::of(&args, &plan)?);
     }
     if let Some(seed) = args.worker {
         return run_worker(args, seed);
@@ -157,7 +159,7 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
     } else {
         1
     };
-    let seed = settings.seed;
+    let (seed, request_timeout) = (settings.seed, test_api::timeout(&settings));
     let (mut run, listeners, mut servers) = start_cluster(args, settings, sets)?;
     let check_servers = servers.split_off(sets);
     // The user's commands reach each service itself, so their calls get no faults.
@@ -184,7 +186,7 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
     };
     let check_access = args.check_command.as_ref().map(|_| Access {
         seed,
-        servers: check_servers,
+        servers: check_servers.clone(),
         ca_file: access.ca_file.clone(),
         dependencies: vec![services.clone()],
     });
@@ -203,13 +205,39 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
         &sender,
         &instances.owners(),
     ));
-    // A command that cannot start leaves no empty run behind.
-    instances
-        .start_due()
-        .inspect_err(|_| _ = std::fs::remove_dir_all(recorder.directory()))?;
+    let begun = if args.test_api {
+        run.host_test();
+        test_api::serve(&sender, request_timeout, &access, &check_servers[0])
+    } else {
+        instances.start().map(|()| announce(args, &access))
+    };
+    let relay = Relay::new(&security, load).with_proxy(proxy);
+    let mut driver = Driver::new(args, &mut run, instances, processed, queries, check, relay);
+    // Without a verdict, the recordings have no index, and so no use.
+    let discard = |recorder: &RunRecorder| _ = std::fs::remove_dir_all(recorder.directory());
+    begun.inspect_err(|_| discard(&recorder))?;
+    let Some(mut report) = driver.drive(&events, &mut recorder, decoy)? else {
+        discard(&recorder);
+        return trialog_seeds::exit_with(Verdict::Inconclusive);
+    };
+    report.command = capture::command_name(&args.command);
+    report.transcript = args.record_payloads.then(|| capture.finish());
+    if !args.test_api {
+        return results::publish(&report, plan, recorder, started.elapsed(), args);
+    }
+    let (result, saved) = results::save(&report, plan, recorder, started.elapsed(), args);
+    if let Err(failure) = saved {
+        trialog_seeds::warn(failure.message);
+    }
+    Outcome::of(&result).lines().iter().for_each(trialog_seeds::warn);
+    driver.serve_test(&events, &result)?;
+    trialog_seeds::exit_with(report.verdict())
+}
+
+fn announce(args: &Args, access: &Access) {
     exit::say(format_args!(
-        "seed {seed}, KAFKA_BOOTSTRAP_SERVERS={}",
-        access.servers[0]
+        "seed {}, KAFKA_BOOTSTRAP_SERVERS={}",
+        access.seed, access.servers[0]
     ));
     if let Some(path) = &access.ca_file {
         exit::say(format_args!("TRIALOG_CA_FILE={path}"));
@@ -220,30 +248,6 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
         }
         exit::say("the faults begin with the first write or fetch; press Ctrl-C for the verdict");
     }
-
-    let observed = Driver::new(
-        args,
-        &mut run,
-        &mut recorder,
-        instances,
-        processed,
-        queries,
-        Relay::new(&security, load).with_proxy(proxy),
-    )
-    .drive(&events, check)?;
-    let sharing = decoy.and_then(|decoy| decoy.inspect(&mut run, observed.has_check_connected));
-    let mut report = run.finish(observed.failure);
-    report.command = capture::command_name(&args.command);
-    report.transcript = args.record_payloads.then(|| capture.finish());
-    // A rejection matters only as the reason for a run that has tested too little.
-    if !report.lacking.is_empty() {
-        report.lacking.splice(..0, observed.rejections);
-    }
-    report
-        .lacking
-        .splice(..0, sharing.into_iter().chain(observed.lacking));
-    run.take_steps(|incarnation| recorder.record(incarnation));
-    results::publish(&report, plan, recorder, started.elapsed(), args)
 }
 
 /// Binds so many sets of ports for the application, and one more for a check or a test. Also

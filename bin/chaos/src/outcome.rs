@@ -143,6 +143,8 @@ impl Outcome {
 
     pub fn lines(&self) -> Vec<String> {
         let mut lines = self.trace.clone();
+        // Only a violation comes before the verdict.
+        let allowed = lines.split_off(self.violation.as_ref().map_or(0, |_| self.trace.len()));
         lines.push(self.summary.clone());
         let starved = self.starved_ms.map(|ms| {
             format!("other work kept the run from the CPU for {ms} ms, so a timeout may have expired without a fault")
@@ -185,6 +187,7 @@ impl Outcome {
         ] {
             lines.extend(texts.iter().map(|text| format!("  {label}: {text}")));
         }
+        lines.extend(allowed);
         lines
     }
 }

@@ -126,18 +126,22 @@ impl<'a> Query<'a> {
     }
 
     fn report(&self, lines: &Lines, run: &mut Run) {
-        let ids = lines.iter().filter_map(|line| id_of(line));
         match self.source {
-            Source::ProcessedCommand(_) => {
-                run.clear_processed();
-                ids.for_each(|id| run.on_processed(id));
-                run.on_processed_read(self.started_at);
-            }
+            Source::ProcessedCommand(_) => report_processed(run, self.started_at, lines),
             Source::ExpectedCommand(_) | Source::ExpectedFile(_) => {
-                run.on_expected(self.started_at, ids)
+                run.on_expected(self.started_at, lines.iter().filter_map(|line| id_of(line)))
             }
         }
     }
+}
+
+/// Replaces the processed ids with those of a reading that began at `read_at`.
+pub fn report_processed(run: &mut Run, read_at: u64, lines: &[impl AsRef<[u8]>]) {
+    run.clear_processed();
+    for id in lines.iter().filter_map(|line| id_of(line.as_ref())) {
+        run.on_processed(id);
+    }
+    run.on_processed_read(read_at);
 }
 
 /// The ids of an earlier run would pass for results, so the command must print none yet. It may

@@ -37,6 +37,8 @@ pub struct Relay<'a> {
     pub has_check_connected: bool,
     cpu: CpuMeter,
     sockets: BTreeMap<u64, ConnId>,
+    /// Those of them that are not the application's.
+    check_sockets: BTreeSet<u64>,
     writers: BTreeMap<ConnId, (Channel<'a>, Sender<Bytes>)>,
     advanced_at: Instant,
 }
@@ -52,6 +54,7 @@ impl<'a> Relay<'a> {
             has_check_connected: false,
             cpu: CpuMeter::default(),
             sockets: BTreeMap::new(),
+            check_sockets: BTreeSet::new(),
             writers: BTreeMap::new(),
             advanced_at: Instant::now(),
         }
@@ -62,8 +65,9 @@ impl<'a> Relay<'a> {
         Relay { proxy, ..self }
     }
 
+    /// Whether the application has any. Those of a check or of a test's own clients do not count.
     pub fn has_sockets(&self) -> bool {
-        !self.sockets.is_empty()
+        self.sockets.len() > self.check_sockets.len()
     }
 
     /// Waits for an event until the cluster has work, and advances the cluster by that time.
@@ -101,10 +105,13 @@ impl<'a> Relay<'a> {
                 writer,
                 ports,
             } => {
-                self.has_check_connected |= matches!(peer, Peer::Check);
                 let conn = match peer {
                     Peer::Application(process) => run.on_open(broker, process),
-                    Peer::Check => run.on_open_by_check(broker),
+                    Peer::Check => {
+                        self.has_check_connected = true;
+                        self.check_sockets.insert(socket);
+                        run.on_open_by_check(broker)
+                    }
                 };
                 self.sockets.insert(socket, conn);
                 run.translate_ports(conn, ports);
@@ -112,11 +119,12 @@ impl<'a> Relay<'a> {
             }
             Change::Call(event) => self.proxy.on_event(run, CallConn(socket), event),
             Change::Received(bytes) => self.on_bytes(run, self.sockets[&socket], bytes),
-            Change::Closed => self
-                .sockets
-                .remove(&socket)
-                .into_iter()
-                .for_each(|conn| run.on_close(conn)),
+            Change::Closed => {
+                self.check_sockets.remove(&socket);
+                if let Some(conn) = self.sockets.remove(&socket) {
+                    run.on_close(conn);
+                }
+            }
         }
         Ok(())
     }

@@ -119,6 +119,9 @@ fn findings(report: &Report) -> Vec<String> {
 /// The verdict, its limits and the counts, in one line.
 fn summary(report: &Report) -> String {
     let mut verdict = report.verdict().name().to_owned();
+    if !report.has_rule {
+        verdict += " without a rule";
+    }
     for condition in &report.unmet_conditions {
         verdict += &format!(", but the condition \"{condition}\" never held");
     }
@@ -193,6 +196,7 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
         .violation()
         .map(|finding| report.suspects(finding.kind));
     result["suspects"] = json!(suspects.unwrap_or_default());
+    result["has_rule"] = json!(report.has_rule);
     result["unmet_conditions"] = json!(report.unmet_conditions);
     result["starved_ms"] = json!(report.starved_for.map(|time| time / MILLISECOND));
     result["records"] = json!(report.figures);

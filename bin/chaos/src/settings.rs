@@ -62,7 +62,7 @@ pub fn of(args: &Args, plan: &Plan) -> Result<Settings, Failure> {
         .or(plan.duration.map(|duration| duration.0))
         .or(faults.duration_max())
         .or(faults.cover_within.map(|limit| limit.min(DEFAULT_DURATION)))
-        .or((!args.command.is_empty()).then_some(DEFAULT_DURATION));
+        .or((!args.command.is_empty() && !args.test_api).then_some(DEFAULT_DURATION));
     if faults.cover_within.is_some() && faults.cover_within < duration {
         return Err(Failure::usage(
             "the limit of --until-covered is below the duration; see --duration",
@@ -133,10 +133,11 @@ fn without_random_faults<'a>(args: &'a Args, plan: &Plan) -> Cow<'a, Args> {
 fn rule(args: &Args) -> Result<Option<Rule>, Failure> {
     let mut sinks = Vec::from_iter(args.output.iter().cloned().map(Sink::Topic));
     sinks.extend(args.processed.as_ref().map(|_| Sink::File));
-    sinks.extend(args.processed_command.as_ref().map(|_| Sink::Command));
-    let has_list = args.expected.is_some() || args.expected_command.is_some();
+    let has_list = args.processed_command.is_some() || args.processed_by_test;
+    sinks.extend(has_list.then_some(Sink::Command));
+    let is_listed = args.expected.is_some() || args.expected_command.is_some();
     let origin = match args.inputs() {
-        inputs if has_list => Origin::List { inputs },
+        inputs if is_listed => Origin::List { inputs },
         inputs if !inputs.topics.is_empty() && !sinks.is_empty() => Origin::Topics(inputs),
         _ => return Ok(None),
     };
@@ -258,31 +259,26 @@ fn faults(args: &Args, plan: &Plan) -> Result<Selection, Failure> {
             .iter()
             .chain(selection.timed.iter().map(|fault| &fault.kind)),
     );
-    for (disruption, command, option) in [
-        (
-            Disruption::Pause,
-            &args.commands.pause_command,
-            "--pause-command",
-        ),
-        (
-            Disruption::Restart,
-            &args.commands.stop_command,
-            "--stop-command",
-        ),
-    ] {
-        let kind = Kind::Instance(disruption);
-        if args.commands.start_command.is_some() && command.is_none() && all.contains(&&kind) {
-            return Err(Failure::usage(format!("{} needs {option}", kind.name())));
-        }
-    }
-    match all.iter().find(|kind| matches!(kind, Kind::Instance(_))) {
-        _ if all.is_empty() && !args.test_api => Err(Failure::config(
+    if all.is_empty() && !args.test_api {
+        return Err(Failure::config(
             "the plan, --faults and --without leave no fault to inject",
-        )),
-        Some(kind) if args.command.is_empty() => Err(Failure::usage(format!(
-            "{} needs a command to run",
-            kind.name()
-        ))),
-        _ => Ok(selection),
+        ));
     }
+    for kind in all {
+        require_commands(args, *kind).map_err(Failure::usage)?;
+    }
+    Ok(selection)
+}
+
+/// Rejects a fault of an instance that the run has no means to inject.
+pub fn require_commands(args: &Args, kind: Kind) -> Result<(), String> {
+    let commands = &args.commands;
+    let lacks = |command: &Option<String>| commands.start_command.is_some() && command.is_none();
+    let needed = match kind {
+        Kind::Instance(_) if args.command.is_empty() => "a command to run",
+        Kind::Instance(Disruption::Pause) if lacks(&commands.pause_command) => "--pause-command",
+        Kind::Instance(Disruption::Restart) if lacks(&commands.stop_command) => "--stop-command",
+        _ => return Ok(()),
+    };
+    Err(format!("{} needs {needed}", kind.name()))
 }

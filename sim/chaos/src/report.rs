@@ -53,6 +53,8 @@ pub struct Report {
     pub starved_for: Option<u64>,
     /// The run has waited for all of the application's time to catch up.
     pub has_used_all_recovery: bool,
+    /// The user has stated what the application must do, by a rule or a check of any kind.
+    pub has_rule: bool,
     /// The name of the application's command.
     pub command: Option<String>,
     /// Its output, if the run keeps payloads.

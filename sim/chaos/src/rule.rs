@@ -72,7 +72,7 @@ pub enum Sink {
     Topic(String),
     /// The lines of a file, each the id of a processed record.
     File,
-    /// The lines that a command prints, likewise.
+    /// The lines that a command prints, or the list that a test sends, likewise.
     Command,
 }
 

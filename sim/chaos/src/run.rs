@@ -101,6 +101,8 @@ pub enum Output {
 #[derive(Debug)]
 pub struct Run {
     settings: Settings,
+    /// The user has stated a rule or a check, although the run may have to skip it.
+    has_rule: bool,
     cluster: Hosted,
     connections: BTreeMap<ConnId, Connection>,
     dependencies: Dependencies,
@@ -226,6 +228,9 @@ impl Run {
                 .clone()
                 .map(|feed| Feeder::new(feed, &settings.id_field, wall_ms)),
             next_tick: cluster.now().next_multiple_of(TICK),
+            has_rule: settings.rule.is_some()
+                || settings.check.is_some()
+                || !settings.outputs.topics.is_empty(),
             settings,
             cluster,
             history,
@@ -405,6 +410,7 @@ impl Run {
     /// Lets the cluster settle without the application, and checks the history. `failure` describes a failure of the application's command.
     pub fn finish(&mut self, failure: Option<String>) -> Report {
         let (cutoff, at, ending) = self.complete();
+        let work_left = self.test.as_ref().and_then(|_| self.describe_work_left());
         let waited_until = self.check.as_ref().map_or(at, |(_, ended_at)| *ended_at);
         self.discard_unseen_faults();
         let failure = failure.map(|message| Finding {
@@ -486,6 +492,10 @@ impl Run {
         if scope.lacking.is_empty() {
             scope.lacking.extend(self.lack_of_exercise(&coverage));
         }
+        scope.lacking.extend(work_left);
+        if let Some(reason) = self.test.as_ref().and_then(|_| self.lack_of_test()) {
+            scope.lacking = vec![reason];
+        }
         Report {
             seed: self.settings.seed,
             hash: view.hash(),
@@ -503,6 +513,7 @@ impl Run {
             has_used_all_recovery: waited_until.saturating_sub(cutoff)
                 >= self.settings.recovery.timeout,
             rule: self.settings.rule.as_ref().map(Rule::to_string),
+            has_rule: self.has_rule,
             command: None,
             transcript: None,
             lanes: lanes(&self.history.clients),

@@ -2,8 +2,9 @@
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use serde_json::Value;
@@ -32,15 +33,15 @@ fn assert_response(stream: TcpStream, status: u16, text: &str) {
     );
 }
 
-#[test]
-fn the_interface_needs_its_token_and_bounds_each_request() {
-    let home = tempfile::tempdir().expect("a directory");
+/// The process, the address of its interface, and its token.
+fn start(home: &Path, arguments: &[&str]) -> (Child, String, String) {
     let mut child = Command::new(binary())
-        .args(["chaos", "--test-api", "--bind", "127.0.0.2"])
-        .current_dir(home.path())
+        .args(["chaos", "--test-api"])
+        .args(arguments)
+        .current_dir(home)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .stderr(fs::File::create(home.path().join("log")).expect("a file"))
+        .stderr(fs::File::create(home.join("log")).expect("a file"))
         .spawn()
         .expect("a process");
     let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
@@ -48,6 +49,59 @@ fn the_interface_needs_its_token_and_bounds_each_request() {
     let greeting: Value = serde_json::from_str(&line).expect("JSON");
     let [url, token] = ["url", "token"].map(|field| greeting[field].as_str().expect(field));
     let (_, address) = url.split_once("//").expect("a URL");
+    (child, address.to_owned(), token.to_owned())
+}
+
+#[test]
+fn the_interface_starts_only_the_command_of_its_command_line() {
+    let home = tempfile::tempdir().expect("a directory");
+    let rule = "--nodes 1 --input a --processed-by-test --expect exactly-once -- sh -c";
+    let script = "cat; echo >> starts; exec sleep 600";
+    let arguments = Vec::from_iter(rule.split(' ').chain([script]));
+    let (mut child, address, token) = start(home.path(), &arguments);
+    let call = |request, token: &str, body: &str, status, text| {
+        let stream = connect(&address, &(head(request, token, body.len()) + body));
+        assert_response(stream, status, text);
+    };
+    let starts = || fs::read(home.path().join("starts")).map_or(0, |lines| lines.len());
+    call("POST /application", "wrong", "", 401, "Bearer TOKEN");
+    call(
+        "POST /application",
+        &token,
+        r#"["true"]"#,
+        400,
+        "only the command line",
+    );
+    assert_eq!(starts(), 0);
+    for _ in 0..2 {
+        call("POST /application", &token, "", 200, r#""instances":1"#);
+    }
+    let deadline = Instant::now() + TIMEOUT;
+    while starts() == 0 {
+        assert!(Instant::now() < deadline, "the application has not started");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let ids = r#"{"processed": [1, "2"]}"#;
+    call("POST /verdict", &token, ids, 409, "may still store results");
+    call("POST /recovery", &token, "", 400, "needs `processed`");
+    call(
+        "POST /recovery",
+        &token,
+        r#"{"processed": [[1]]}"#,
+        400,
+        "a string or a number",
+    );
+    call("POST /recovery", &token, ids, 200, "recovering");
+    call("POST /application", &token, "", 409, "before it");
+    assert_eq!(child.wait().expect("an exit").code(), Some(2));
+    assert_eq!(starts(), 1);
+}
+
+#[test]
+fn the_interface_needs_its_token_and_bounds_each_request() {
+    let home = tempfile::tempdir().expect("a directory");
+    let (mut child, address, token) = start(home.path(), &["--bind", "127.0.0.2"]);
+    let (address, token) = (address.as_str(), token.as_str());
     assert!(address.starts_with("127.0.0.1:"), "{address}");
 
     // The other requests are served while this body is missing.
@@ -63,13 +117,21 @@ fn the_interface_needs_its_token_and_bounds_each_request() {
     for (request, body, status, text) in [
         ("POST /faults", &*large, 413, "more than 16384 bytes"),
         ("POST /faults", "{", 400, "invalid fault"),
-        ("POST /faults", kill, 400, "needs an application"),
+        ("POST /faults", kill, 400, "needs a command"),
         ("POST /faults", absent, 400, "node 4"),
         ("GET /faults/0", "", 404, "no fault 0"),
         ("GET /verdict", "", 404, "POST /verdict"),
+        ("POST /application", "", 400, "no application to start"),
+        (
+            "POST /verdict",
+            r#"{"processed": []}"#,
+            400,
+            "--processed-by-test",
+        ),
         ("POST /faults", valid, 200, r#""state":"waiting""#),
         ("DELETE /faults/0", "", 200, r#""state":"disarmed""#),
         ("POST /verdict", "", 200, "no client connected"),
+        ("POST /verdict", "", 200, "inconclusive without a rule"),
         ("POST /faults", valid, 409, "before it"),
     ] {
         let stream = connect(address, &(head(request, token, body.len()) + body));

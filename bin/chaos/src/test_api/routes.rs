@@ -3,12 +3,14 @@
 //! It runs on the server's thread. The cluster's thread gets only complete and authorized calls,
 //! and never waits for a client.
 
+use std::fmt::Display;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
 use tokio::sync::oneshot;
@@ -18,15 +20,28 @@ use trialog_http as http;
 use trialog_http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use trialog_http::{Method, Request, Response, StatusCode};
 
-use super::Event;
+use crate::driver::Event;
 
-const BODY_BYTES_MAX: usize = 16 << 10;
+const FAULT_BYTES_MAX: usize = 16 << 10;
+const IDS_BYTES_MAX: usize = 16 << 20;
 
 pub enum Call {
     Arm(Box<TimedFault>),
     Describe(FaultId),
     Disarm(FaultId),
-    Verdict,
+    StartApplication,
+    /// These two have all ids that the application has processed, if the test lists them.
+    Recovery(Option<Vec<String>>),
+    Verdict(Option<Vec<String>>),
+}
+
+/// Gets the reply to a call.
+pub type Caller = oneshot::Sender<Reply>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with `processed`")]
+struct Results {
+    processed: Option<Vec<Value>>,
 }
 
 /// The body of a response, or the status and the reason of a rejection.
@@ -88,7 +103,11 @@ impl Server {
 async fn decode(request: Request) -> Result<Call, (StatusCode, String)> {
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     // A connection that closes with unread bytes is reset, which may lose its response.
-    let body = http::read_body(request, BODY_BYTES_MAX).await?;
+    let bytes_max = match path.as_str() {
+        "/recovery" | "/verdict" => IDS_BYTES_MAX,
+        _ => FAULT_BYTES_MAX,
+    };
+    let body = http::read_body(request, bytes_max).await?;
     let id = path.strip_prefix("/faults/");
     let id = id.and_then(|id| id.parse().ok()).map(FaultId);
     match (method, path.as_str(), id) {
@@ -99,12 +118,35 @@ async fn decode(request: Request) -> Result<Call, (StatusCode, String)> {
             .map_err(|why| (StatusCode::BAD_REQUEST, format!("invalid fault: {why}"))),
         (Method::GET, _, Some(id)) => Ok(Call::Describe(id)),
         (Method::DELETE, _, Some(id)) => Ok(Call::Disarm(id)),
-        (Method::POST, "/verdict", _) => Ok(Call::Verdict),
+        (Method::POST, "/application", _) if body.is_empty() => Ok(Call::StartApplication),
+        (Method::POST, "/application", _) => Err((
+            StatusCode::BAD_REQUEST,
+            "expected no body; only the command line of `trialog chaos` names the application".to_owned(),
+        )),
+        (Method::POST, "/recovery", _) => processed_ids(&body).map(Call::Recovery),
+        (Method::POST, "/verdict", _) => processed_ids(&body).map(Call::Verdict),
         _ => Err((
             StatusCode::NOT_FOUND,
-            "expected POST /faults, GET or DELETE /faults/ID, or POST /verdict".to_owned(),
+            "expected POST /faults, GET or DELETE /faults/ID, POST /application, POST /recovery or POST /verdict".to_owned(),
         )),
     }
+}
+
+fn processed_ids(body: &[u8]) -> Result<Option<Vec<String>>, (StatusCode, String)> {
+    if body.is_empty() {
+        return Ok(None);
+    }
+    let invalid = |why: &dyn Display| (StatusCode::BAD_REQUEST, format!("invalid body: {why}"));
+    let results: Results = serde_json::from_slice(body).map_err(|error| invalid(&error))?;
+    let text = |id| match id {
+        Value::String(text) => Ok(text),
+        Value::Number(number) => Ok(number.to_string()),
+        _ => Err(invalid(&"each of `processed` must be a string or a number")),
+    };
+    let ids = results
+        .processed
+        .map(|ids| ids.into_iter().map(text).collect());
+    ids.transpose()
 }
 
 fn response(reply: Reply) -> Response {

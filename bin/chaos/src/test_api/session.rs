@@ -1,45 +1,37 @@
 //! The calls of one test, from its first fault to its verdict.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use serde_json::{Value, json};
-use tokio::sync::oneshot;
-use trialog_chaos::faults::{FaultId, FaultState, Kind, TimedFault};
-use trialog_chaos::plan::Plan;
-use trialog_chaos::{Report, Run};
+use trialog_chaos::Run;
+use trialog_chaos::faults::{FaultId, FaultState, TimedFault};
 use trialog_http::StatusCode;
 use trialog_runs::saved_run::RunRecorder;
 use trialog_seeds::warn;
-use trialog_sim::Verdict;
 
-use super::routes::{Call, Reply};
+use super::routes::{Call, Caller, Reply};
 use crate::args::Args;
-use crate::outcome::Outcome;
-use crate::relay::Relay;
-use crate::results;
+use crate::instances::Instances;
+use crate::{query, settings};
+
+type Rejection = (StatusCode, String);
 
 pub struct Session<'a> {
     args: &'a Args,
-    plan: &'a Plan,
-    pub run: Run,
-    /// Until the verdict is saved.
-    recorder: Option<RunRecorder>,
     phase: Phase,
     faults: BTreeMap<FaultId, Armed>,
-    /// The number of injected faults that the log has.
-    announced: usize,
-    /// Why the run has spent its memory.
-    exhaustion: Option<String>,
-    started: Instant,
+    /// Why the run has ended the faults by itself.
+    failure: Option<String>,
+    /// The application has had its time, and the run has stopped its instances.
+    is_recovered: bool,
 }
 
 enum Phase {
     Testing,
-    /// These calls wait for the verdict.
-    Concluding(Vec<oneshot::Sender<Reply>>),
+    /// The faults are over. These calls wait for the verdict.
+    Concluding(Vec<Caller>),
     /// The cluster only serves. The result is the object of `--json`.
-    Concluded(Verdict, Value),
+    Concluded(Value),
 }
 
 struct Armed {
@@ -49,109 +41,154 @@ struct Armed {
 }
 
 impl<'a> Session<'a> {
-    pub fn new(args: &'a Args, plan: &'a Plan, run: Run, recorder: RunRecorder) -> Session<'a> {
+    pub fn new(args: &'a Args) -> Session<'a> {
         Session {
             args,
-            plan,
-            run,
-            recorder: Some(recorder),
             phase: Phase::Testing,
             faults: BTreeMap::new(),
-            announced: 0,
-            exhaustion: None,
-            started: Instant::now(),
+            failure: None,
+            is_recovered: false,
         }
     }
 
-    pub fn has_verdict(&self) -> bool {
-        matches!(self.phase, Phase::Concluded(..))
+    /// Whether the test may still arm faults.
+    pub fn is_testing(&self) -> bool {
+        matches!(self.phase, Phase::Testing)
     }
 
-    pub fn on_call(&mut self, call: Call, caller: oneshot::Sender<Reply>) {
+    pub fn awaits_verdict(&self) -> bool {
+        matches!(&self.phase, Phase::Concluding(callers) if !callers.is_empty())
+    }
+
+    pub fn on_call(
+        &mut self,
+        call: Call,
+        caller: Caller,
+        run: &mut Run,
+        instances: &mut Instances<'_>,
+    ) {
         let reply = match call {
-            Call::Arm(fault) => self.arm(*fault).and_then(|id| self.describe(id)),
-            Call::Describe(id) => self.describe(id),
+            Call::Arm(fault) => self.arm(*fault, run).and_then(|id| self.describe(id, run)),
+            Call::Describe(id) => self.describe(id, run),
             Call::Disarm(id) => {
-                self.run.disarm(id);
-                self.describe(id)
+                run.disarm(id);
+                self.describe(id, run)
             }
-            Call::Verdict => match &mut self.phase {
-                Phase::Testing => return self.phase = Phase::Concluding(vec![caller]),
-                Phase::Concluding(callers) => return callers.push(caller),
-                Phase::Concluded(_, result) => Ok(result.clone()),
-            },
+            Call::StartApplication => self.start(instances),
+            Call::Recovery(ids) => self
+                .end_faults(ids, run)
+                .map(|()| json!({"state": if self.is_recovered { "done" } else { "recovering" }})),
+            Call::Verdict(ids) => {
+                let ended = self.require_final(ids.as_deref(), instances);
+                match (
+                    ended.and_then(|()| self.end_faults(ids, run)),
+                    &mut self.phase,
+                ) {
+                    (Err(rejection), _) => Err(rejection),
+                    (Ok(()), Phase::Concluding(callers)) => return callers.push(caller),
+                    (Ok(()), Phase::Concluded(result)) => Ok(result.clone()),
+                    (Ok(()), Phase::Testing) => unreachable!("the faults have ended"),
+                }
+            }
         };
         // The caller may have gone.
         drop(caller.send(reply));
     }
 
-    pub fn supervise(&mut self, relay: &mut Relay<'_>) {
-        // The list shrinks if a fault has had no effect.
-        self.run.faults().iter().skip(self.announced).for_each(warn);
-        self.announced = self.run.faults().len();
-        if let Err(why) = relay.load.advance(true) {
-            warn(&why);
-            self.exhaustion = Some(why);
-            self.run.abort();
+    /// The run is ending before the test has requested that.
+    pub fn on_failure(&mut self, why: &str) {
+        self.failure.get_or_insert_with(|| why.to_owned());
+    }
+
+    pub fn on_recovered(&mut self) {
+        self.is_recovered = true;
+    }
+
+    /// `result` is the object of `--json`.
+    pub fn on_verdict(&mut self, result: &Value) {
+        let concluded = Phase::Concluded(result.clone());
+        if let Phase::Concluding(callers) = std::mem::replace(&mut self.phase, concluded) {
+            for caller in callers {
+                drop(caller.send(Ok(result.clone())));
+            }
         }
-        let report = match self.phase {
-            Phase::Concluding(_) => self.run.conclude_test(),
-            Phase::Testing | Phase::Concluded(..) => None,
+    }
+
+    fn require_testing(&self) -> Result<(), Rejection> {
+        let why = match &self.failure {
+            _ if !self.is_testing() => {
+                "the verdict has ended the faults of this cluster; start the application and arm each fault before it"
+            }
+            Some(why) => why,
+            None => return Ok(()),
         };
-        self.run.take_steps(|incarnation| {
-            if let Some(recorder) = &mut self.recorder {
-                recorder.record(incarnation);
-            }
-        });
-        if let Some(mut report) = report {
-            // A rejection matters only as the reason for a run that has tested too little.
-            if !report.lacking.is_empty() {
-                report.lacking.splice(..0, relay.rejections.iter().cloned());
-            }
-            let limit = self.exhaustion.take().or(relay.load.limit(Instant::now()));
-            report.lacking.splice(..0, limit);
-            self.publish(&report);
-        }
+        Err((StatusCode::CONFLICT, why.to_owned()))
     }
 
-    /// Without a verdict, the recordings have no index, and so no use.
-    pub fn end(self) -> Verdict {
-        if let Some(recorder) = self.recorder {
-            let _ = std::fs::remove_dir_all(recorder.directory());
+    fn start(&self, instances: &mut Instances<'_>) -> Reply {
+        self.require_testing()?;
+        if self.args.command.is_empty() {
+            let why = "there is no application to start; name it on the command line, after --";
+            return Err((StatusCode::BAD_REQUEST, why.to_owned()));
         }
-        match self.phase {
-            Phase::Concluded(verdict, _) => verdict,
-            Phase::Testing | Phase::Concluding(_) => Verdict::Inconclusive,
-        }
+        let started = instances.start();
+        started.map_err(|failure| (StatusCode::BAD_REQUEST, failure.message))?;
+        Ok(json!({"instances": self.args.instances}))
     }
 
-    fn arm(&mut self, fault: TimedFault) -> Result<FaultId, (StatusCode, String)> {
-        if !matches!(self.phase, Phase::Testing) {
-            let why = "the verdict has ended the faults of this cluster; arm each fault before it";
+    /// A list from before the application's end would lack the results that it repeats while it recovers.
+    fn require_final(
+        &self,
+        ids: Option<&[String]>,
+        instances: &Instances<'_>,
+    ) -> Result<(), Rejection> {
+        if ids.is_some() && instances.have_started() && !self.is_recovered {
+            let why = "the application may still store results; repeat POST /recovery until it is done, and then read the processed ids again";
             return Err((StatusCode::CONFLICT, why.to_owned()));
         }
-        if let Some(why) = &self.exhaustion {
-            return Err((StatusCode::CONFLICT, why.clone()));
+        Ok(())
+    }
+
+    /// Each list of ids replaces the one before.
+    fn end_faults(&mut self, ids: Option<Vec<String>>, run: &mut Run) -> Result<(), Rejection> {
+        match (ids, self.args.processed_by_test) {
+            _ if matches!(self.phase, Phase::Concluded(_)) => {}
+            (Some(ids), true) => query::report_processed(run, run.now(), &ids),
+            (None, false) => {}
+            (Some(_), false) => {
+                let why =
+                    "`processed` needs a rule; start the run with --input and --processed-by-test";
+                return Err((StatusCode::BAD_REQUEST, why.to_owned()));
+            }
+            (None, true) => {
+                let why =
+                    "with --processed-by-test, the body needs `processed`: the id of each result";
+                return Err((StatusCode::BAD_REQUEST, why.to_owned()));
+            }
         }
-        if matches!(fault.kind, Kind::Instance(_)) {
-            let name = fault.kind.name();
-            let why = format!("{name} needs an application that `trialog chaos` has started");
-            return Err((StatusCode::BAD_REQUEST, why));
+        if self.is_testing() {
+            self.phase = Phase::Concluding(Vec::new());
         }
+        Ok(())
+    }
+
+    fn arm(&mut self, fault: TimedFault, run: &mut Run) -> Result<FaultId, Rejection> {
+        self.require_testing()?;
+        settings::require_commands(self.args, fault.kind)
+            .map_err(|why| (StatusCode::BAD_REQUEST, why))?;
         let armed = Armed {
             description: fault.to_string(),
-            requests: self.run.requests(),
+            requests: run.requests(),
         };
-        let id = self
-            .run
+        let id = run
             .arm(fault)
             .map_err(|why| (StatusCode::BAD_REQUEST, format!("invalid fault: {why}")))?;
         self.faults.insert(id, armed);
         Ok(id)
     }
 
-    fn describe(&self, id: FaultId) -> Reply {
-        let Some((armed, state)) = self.faults.get(&id).zip(self.run.fault_state(id)) else {
+    fn describe(&self, id: FaultId, run: &Run) -> Reply {
+        let Some((armed, state)) = self.faults.get(&id).zip(run.fault_state(id)) else {
             return Err((StatusCode::NOT_FOUND, format!("there is no fault {}", id.0)));
         };
         let (state, injected) = match state {
@@ -160,9 +197,10 @@ impl<'a> Session<'a> {
             FaultState::Ended(fault) => ("ended", Some(fault.description)),
             FaultState::Disarmed => ("disarmed", None),
         };
-        let mut seen = self.run.requests();
+        let mut seen = run.requests();
         seen.retain(|request, count| {
-            *count -= armed.requests.get(request).unwrap_or(&0);
+            // The history keeps only the latest calls.
+            *count = count.saturating_sub(*armed.requests.get(request).unwrap_or(&0));
             *count > 0
         });
         Ok(json!({
@@ -171,22 +209,7 @@ impl<'a> Session<'a> {
             "description": armed.description,
             "injected": injected,
             "seen": seen,
+            "failure": self.failure,
         }))
-    }
-
-    fn publish(&mut self, report: &Report) {
-        let recorder = self.recorder.take().expect("a run has one verdict");
-        let elapsed = self.started.elapsed();
-        let (result, saved) = results::save(report, self.plan, recorder, elapsed, self.args);
-        if let Err(failure) = saved {
-            warn(failure.message);
-        }
-        Outcome::of(&result).lines().iter().for_each(warn);
-        let concluded = Phase::Concluded(report.verdict(), result.clone());
-        if let Phase::Concluding(callers) = std::mem::replace(&mut self.phase, concluded) {
-            for caller in callers {
-                drop(caller.send(Ok(result.clone())));
-            }
-        }
     }
 }

@@ -26,6 +26,14 @@ _SIMULATED_MEMBERS = (
     "force_rebalance",
     "fault",
     "findings",
+    "start_application",
+    "kill_application",
+    "pause_application",
+    "restart_application",
+    "dependencies",
+    "lose_reply",
+    "hold_call",
+    "interrupt_dependency",
 )
 # The stdin of each cluster. A cluster ends when the last process closes that pipe.
 _stdins: weakref.WeakSet[IO[bytes]] = weakref.WeakSet()
@@ -179,9 +187,10 @@ class Cluster:
             self._command_environment = {"TRIALOG_COMMAND_CONFIG": str(config)}
             # Unlike a pipe, a file needs no reader.
             self._log = resources.enter_context(tempfile.TemporaryFile())
+            arguments, working_directory = self._locate(arguments)
             self._process = subprocess.Popen(
                 [str(self._binary), *arguments],
-                cwd=self._directory,
+                cwd=working_directory,
                 env=_environment(),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -197,6 +206,10 @@ class Cluster:
             for warning in sorted(set(re.findall("unknown property .*", self.log()))):
                 warnings.warn(warning, stacklevel=3)
             self._resources = resources.pop_all()
+
+    def _locate(self, arguments: list[str]) -> tuple[list[str], str]:
+        """The final arguments and the working directory, once `_directory` exists."""
+        return arguments, self._directory
 
     def _accept_greeting(self, line: str) -> bool:
         self.bootstrap_servers = line.removeprefix(_GREETING).strip()

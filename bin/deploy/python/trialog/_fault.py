@@ -46,12 +46,14 @@ class Fault:
         """
         __tracebackhide__ = True
         deadline = time.monotonic() + self._timeout
-        while self._api.call("GET", self._path)["state"] in self._pending:
-            if time.monotonic() >= deadline:
+        while (fault := self._api.call("GET", self._path))["state"] in self._pending:
+            if fault["failure"] or time.monotonic() >= deadline:
                 break
             time.sleep(_POLL_INTERVAL)
         # This changes nothing if the fault has come.
         fault = self._api.call("DELETE", self._path)
+        if fault["state"] == "disarmed" and fault["failure"]:
+            raise TrialogError(f"the run ended before its fault came: {fault['failure']}")
         if fault["state"] == "disarmed":
             seen = ", ".join(f"{name} ({count}x)" for name, count in fault["seen"].items())
             seen = seen or "no fetch, write, commit or heartbeat"

@@ -47,9 +47,9 @@ pub struct DependencyArgs {
 /// A name, and an address at which the application or a command reaches that service.
 #[derive(Clone)]
 pub struct Dependency {
-    name: String,
+    pub name: String,
     variable: &'static str,
-    address: String,
+    pub address: String,
 }
 
 /// What the proxy reports about one connection.

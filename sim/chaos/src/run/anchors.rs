@@ -88,14 +88,17 @@ impl Run {
         };
         let ends = self.faults().iter().map(|fault| fault.end());
         let end = ends.max().unwrap_or(0);
-        if self.script.pending().next().is_some()
-            || now < end
-            || (self.readiness.is_any_restarting() && now < end + START_TIMEOUT)
-        {
+        if self.script.pending().next().is_some() || now < end || self.is_awaiting_instance() {
             self.tail_from = now;
             return false;
         }
         self.tail_from + tail <= now
+    }
+
+    /// Whether an instance that a fault has ended is still to start again.
+    pub(super) fn is_awaiting_instance(&self) -> bool {
+        let end = self.faults().iter().map(Injected::end).max().unwrap_or(0);
+        self.readiness.is_any_restarting() && self.now() < end + START_TIMEOUT
     }
 
     /// Whether the condition holds for a fault of this kind, at this request.

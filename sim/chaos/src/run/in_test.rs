@@ -1,6 +1,6 @@
 //! The verdict on an application that runs inside a test, which arms its own faults.
 //!
-//! The run cannot see that application's process. It may have closed its clients, work on a thread
+//! The run may not see that application's process. It may have closed its clients, work on a thread
 //! of its own, or be idle because the thread that drives it waits for the verdict. So work that is
 //! left never counts as a stalled group: it makes the test inconclusive.
 
@@ -13,7 +13,7 @@ use super::{Phase, Run};
 use crate::faults::{Due, FaultId, Kind, Request};
 use crate::history::Action;
 use crate::proxy::Connection;
-use crate::report::{Report, counted};
+use crate::report::counted;
 use crate::verdict::{Backlog, Ending, Figures};
 
 /// A client that has dropped its only connection, as after a timeout, returns within this time.
@@ -43,25 +43,15 @@ impl Run {
         self.test = Some(Test::default());
     }
 
-    /// Ends the faults of the test. Repeat it until the application has closed its clients, has
-    /// caught up, or has stopped making progress. It then [finishes](Run::finish) the run.
-    pub fn conclude_test(&mut self) -> Option<Report> {
-        self.end_faults();
-        let is_closed = self.has_closed_clients();
-        if !is_closed && !self.is_complete() && !self.has_failed() {
-            return None;
+    /// Ends the faults of the test, once a disrupted instance is back: it may yet repeat its work.
+    /// Repeat it until the run [is complete](Run::is_complete), or the application has ended.
+    pub fn end_faults_of_test(&mut self) {
+        if !self.is_awaiting_instance() {
+            self.end_faults();
         }
-        self.end(is_closed);
-        let work_left = self.describe_work_left();
-        let mut report = self.finish(None);
-        report.lacking.extend(work_left);
-        if let Some(reason) = self.lack_of_test() {
-            report.lacking = vec![reason];
-        }
-        Some(report)
     }
 
-    /// The number of the application's requests that a fault can wait for, by their description.
+    /// The number of the application's requests and calls that a fault can wait for, by their description.
     #[must_use]
     pub fn requests(&self) -> BTreeMap<String, u64> {
         let mut requests = BTreeMap::new();
@@ -75,6 +65,11 @@ impl Run {
                 (_, None) => action.describe().to_owned(),
             };
             *requests.entry(text).or_default() += count;
+        }
+        for call in self.history.calls.since(0) {
+            let name = call.dependency.as_ref();
+            let text = name.map_or("a mark".to_owned(), |name| format!("a call to {name}"));
+            *requests.entry(text).or_default() += 1;
         }
         requests
     }
@@ -140,7 +135,9 @@ impl Run {
             && self.faults().iter().all(|fault| fault.at_ns < progress_at)
     }
 
-    fn has_closed_clients(&self) -> bool {
+    /// Whether the application of a test has closed all its clients.
+    #[must_use]
+    pub fn has_closed_clients(&self) -> bool {
         let closed_at = self.test.as_ref().and_then(|test| test.closed_at);
         let mut connections = self.connections.values();
         closed_at.is_some_and(|at| at + RECONNECT_TIME <= self.now())
@@ -161,7 +158,7 @@ impl Run {
         }
     }
 
-    fn describe_work_left(&self) -> Option<String> {
+    pub(super) fn describe_work_left(&self) -> Option<String> {
         let Phase::Complete { cutoff, ending, .. } = self.phase else {
             return None;
         };
@@ -180,9 +177,12 @@ impl Run {
     }
 
     /// The mistakes of a test that explain every other reason for no verdict.
-    fn lack_of_test(&self) -> Option<String> {
+    pub(super) fn lack_of_test(&self) -> Option<String> {
         if self.history.clients.iter().next().is_none() {
-            Some("no client connected; the application must use bootstrap_servers".to_owned())
+            Some(
+                "no client connected; the application must be started, and use bootstrap_servers"
+                    .to_owned(),
+            )
         } else if self.faults().is_empty() {
             let advice = "no fault was injected; arm one before the application does its work";
             Some(self.lack_of_planned_faults().unwrap_or(advice.to_owned()))

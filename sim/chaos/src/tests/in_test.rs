@@ -29,12 +29,22 @@ fn lose_response(run: &mut Run, request: &str) {
     run.arm(parse_fault(&entry).unwrap()).unwrap();
 }
 
+/// Acts as the driver does once the test has requested the verdict.
+fn try_to_conclude(run: &mut Run) -> Option<Report> {
+    run.end_faults_of_test();
+    let is_closed = run.has_closed_clients();
+    (is_closed || run.is_complete()).then(|| {
+        run.end(is_closed);
+        run.finish(None)
+    })
+}
+
 /// The report, and the seconds that it took.
 fn conclude(run: &mut Run) -> (Report, u64) {
     let start = run.now();
     loop {
         let elapsed = run.now() - start;
-        if let Some(report) = run.conclude_test() {
+        if let Some(report) = try_to_conclude(run) {
             return (report, elapsed / SECOND);
         }
         assert!(elapsed < 60 * SECOND);
@@ -68,7 +78,7 @@ fn a_client_that_a_fault_has_disconnected_gets_the_time_to_retry() {
     lose_response(&mut producer.run, "write");
     assert!(!producer.send(0, "only"));
     producer.run.advance(producer.run.now() + 3 * SECOND);
-    assert!(producer.run.conclude_test().is_none());
+    assert!(try_to_conclude(&mut producer.run).is_none());
     assert!(producer.send(0, "only"));
     assert_eq!(conclude(&mut producer.run).0.verdict(), Verdict::Passed);
 }

@@ -97,7 +97,9 @@ pub fn require_single_ids(
 /// A list without any id more likely has a wrong path or query than an application without results.
 pub fn require_ids(sinks: &[Sink], total: usize) -> Result<(), String> {
     match (sinks, total) {
-        ([Sink::Command], 0) => Err("--processed-command printed no id".to_owned()),
+        ([Sink::Command], 0) => {
+            Err("the list of processed ids is empty; see --processed-command".to_owned())
+        }
         ([Sink::File], 0) => {
             Err("the file of processed ids is missing or empty; see --processed".to_owned())
         }
