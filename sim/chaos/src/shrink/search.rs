@@ -4,7 +4,8 @@
 //!    Either can stand in for a fault, so that the plan lacks one that the finding needs.
 //! 2. Fresh runs *count* that plan, with the full recovery. A starved one is repeated, with half
 //!    the jobs. If a single job is starved too, starved runs count, and the count is unreliable.
-//! 3. If those runs do not reproduce, the search resumes once, under the rules of step 2.
+//! 3. If those runs do not reproduce, the search resumes once, under the rules of step 2. So does
+//!    one that has had many starved runs without reaching a result.
 //! 4. If the target does not return, another kind of the original run that does takes its place.
 //!
 //! It starts no run itself.
@@ -18,6 +19,8 @@ use crate::report::counted;
 
 /// After so many starved runs in a row with a single job, the load is not the search's own.
 const STARVED_ALONE_MAX: usize = 2;
+/// A first attempt with so many starved runs is chasing the effects of the load.
+const STARVED_RUNS_MAX: usize = 2 * RUNS;
 /// A kind replaces the default target once it has returned so many times, and so many times as often.
 const FALLBACK_FACTOR: usize = 3;
 
@@ -88,8 +91,8 @@ pub struct Search {
     stage: Stage,
     /// The search for this target is in its second attempt.
     has_resumed: bool,
-    /// The shrinker of this attempt has accepted a starved run.
-    has_accepted_starved: bool,
+    /// The starved runs that the shrinker of this attempt has accepted.
+    starved_runs: usize,
     /// The best plan with a complete count.
     counted: Option<Shrunk>,
     /// How many runs have had each kind of finding.
@@ -125,7 +128,7 @@ impl Search {
             setup,
             stage: Stage::Done,
             has_resumed: false,
-            has_accepted_starved: false,
+            starved_runs: 0,
             counted: None,
             returns: BTreeMap::new(),
             starved_alone: 0,
@@ -157,7 +160,7 @@ impl Search {
     pub fn is_needed(&self, job: &Job) -> bool {
         match (&self.stage, job.candidate) {
             (Stage::Shrinking(shrinker), Some(candidate)) => {
-                shrinker.is_needed(candidate) && !self.is_outdone()
+                shrinker.is_needed(candidate) && !self.is_outdone() && !self.is_misled()
             }
             (Stage::Counting { count, .. }, None) => count.runs < self.runs_of(*count),
             _ => unreachable!("a stage ends only when its runs have"),
@@ -187,7 +190,8 @@ impl Search {
         }
         match (&mut self.stage, job.candidate) {
             (Stage::Shrinking(shrinker), Some(id)) => {
-                self.has_accepted_starved |= is_starved && is_accepted;
+                self.starved_runs += usize::from(is_starved && is_accepted);
+                shrinker.is_sequential |= self.jobs == 1;
                 shrinker.on_result(id, if is_accepted { trial } else { Trial::Cancelled });
                 shrinker.candidate(id).count()
             }
@@ -240,9 +244,10 @@ impl Search {
     }
 
     fn next_of_stage(&mut self) -> Option<Job> {
-        let (has_short_recovery, is_outdone) = (self.has_short_recovery(), self.is_outdone());
+        let has_short_recovery = self.has_short_recovery();
+        let is_abandoned = self.is_outdone() || self.is_misled();
         let (faults, candidate) = match &mut self.stage {
-            Stage::Shrinking(shrinker) if !is_outdone => {
+            Stage::Shrinking(shrinker) if !is_abandoned => {
                 let id = shrinker.start_next()?;
                 (shrinker.candidate(id).faults.clone(), Some(id))
             }
@@ -264,6 +269,7 @@ impl Search {
         let is_outdone = self.is_outdone();
         match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::Shrinking(_) if is_outdone => self.conclude(),
+            Stage::Shrinking(_) if self.is_misled() => self.resume("many runs were starved"),
             Stage::Shrinking(shrinker) => match self.best_of(&shrinker) {
                 Some(plan) => {
                     self.messages.push("fresh runs count the best plan".into());
@@ -288,7 +294,7 @@ impl Search {
         if count.reproductions > 0 && earlier.is_none_or(|best| rank(best.count) <= rank(count)) {
             self.counted = Some(plan);
         }
-        let may_lack_fault = self.has_accepted_starved || self.has_short_recovery();
+        let may_lack_fault = self.starved_runs > 0 || self.has_short_recovery();
         let is_weak = may_lack_fault && !count.is_starved && 2 * count.reproductions < count.runs;
         if !self.has_resumed && (count.reproductions == 0 || is_weak) {
             self.resume(&format!("the best plan has reproduced in {count}"))
@@ -324,7 +330,7 @@ impl Search {
     }
 
     fn shrink(&mut self) -> Stage {
-        self.has_accepted_starved = false;
+        self.starved_runs = 0;
         let Setup { faults, target, .. } = &self.setup;
         Stage::Shrinking(Shrinker::new(faults.clone(), &target.suspects, self.jobs))
     }
@@ -348,6 +354,10 @@ impl Search {
                 .is_some_and(|(_, returns)| returns >= returns_min)
     }
 
+    fn is_misled(&self) -> bool {
+        !self.has_resumed && self.starved_runs >= STARVED_RUNS_MAX
+    }
+
     fn returns_of(&self, kind: &str) -> usize {
         self.returns.get(kind).copied().unwrap_or(0)
     }
@@ -356,7 +366,7 @@ impl Search {
         shrinker.best().map(|best| Shrunk {
             faults: best.faults.clone(),
             count: Count {
-                is_starved: self.has_accepted_starved,
+                is_starved: self.starved_runs > 0,
                 ..best.count()
             },
         })

@@ -198,7 +198,7 @@ fn target(kind: &str, suspect: usize) -> Target {
 }
 
 /// Runs a search to its end. `run` gets the number of runs in progress too.
-fn search(setup: Setup, run: impl Fn(&Job, usize) -> JobResult) -> Search {
+fn search(setup: Setup, mut run: impl FnMut(&Job, usize) -> JobResult) -> Search {
     let mut search = Search::new(setup);
     let mut running = VecDeque::new();
     loop {
@@ -247,6 +247,22 @@ fn a_fault_for_which_the_load_stands_in_is_kept() {
             "{calm_jobs}: {faults}, {count}"
         );
     }
+}
+
+#[test]
+fn a_search_does_not_chase_what_only_the_load_causes_now_and_then() {
+    let mut starved_runs = 0_usize;
+    let search = search(setup(), |job, load| {
+        let is_starved = load > 2;
+        starved_runs += usize::from(is_starved);
+        let is_stalled = is_starved && !starved_runs.is_multiple_of(3);
+        let has_outage = is_stalled || count(&job.faults, Kind::LeaderCrash) > 0;
+        let is_found = has_outage && count(&job.faults, KILL) > 0;
+        result(&[("missing", is_found)], is_starved)
+    });
+    let best = search.best().unwrap();
+    assert_eq!(count(&best.faults, Kind::LeaderCrash), 1);
+    assert!(starved_runs < 40, "{starved_runs}");
 }
 
 #[test]

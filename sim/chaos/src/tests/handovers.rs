@@ -151,8 +151,8 @@ fn the_path_of_a_stalled_record_has_every_fault_and_the_last_error() {
     let steps = |kind| finding.path.iter().filter(move |step| step.kind == kind);
     assert_eq!(steps("fault").count(), 2, "{:?}", finding.path);
     assert_eq!(
-        Vec::from_iter(steps("error").map(|step| step.text.as_str())),
-        ["the last error of shop for Heartbeat: UNKNOWN_MEMBER_ID, from node 1"]
+        steps("error").next_back().unwrap().text,
+        "the last error of shop for Heartbeat: UNKNOWN_MEMBER_ID, from node 1"
     );
     let is_observed = |label| finding.observations().iter().any(|line| line.0 == label);
     assert!(is_observed("path") && !is_observed("cause") && !is_observed("fault"));

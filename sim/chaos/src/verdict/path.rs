@@ -1,7 +1,7 @@
 //! The path of one record, in words: where it was stored, who received it, and where it ended.
 
 use serde::Serialize;
-use trialog_sim_base::clock::MILLISECOND;
+use trialog_sim_base::clock::{MILLISECOND, SECOND};
 
 use super::Workers;
 use super::finding::AFTERMATH;
@@ -10,6 +10,9 @@ use crate::history::{
     Attempt, ClientNo, Delivery, Failure, History, Located, Log, Outcome, SendNo, ShareState,
 };
 use crate::report::{counted, seconds};
+
+/// A path has the failures of a stalled client from this long before its first step on.
+const FAILURE_AGE_MAX: u64 = 10 * SECOND;
 
 /// One event on a record's path. These are its fields in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -80,13 +83,20 @@ pub fn insert_faults(path: &mut Vec<Step>, faults: &[Injected], blamed: Option<&
 /// Adds the last failures of a client that has stopped making progress.
 pub fn insert_failures(path: &mut Vec<Step>, history: &History, client: ClientNo) {
     let name = &history.clients[client].name;
+    let failures = Vec::from_iter(history.clients.last_failures(client));
+    let start = path.first().and_then(|step| step.at_ms).unwrap_or(0) * MILLISECOND;
+    let latest = failures.iter().map(|failure| failure.at).max();
     for Failure {
         at,
         node,
         api,
         code,
-    } in history.clients.last_failures(client)
+    } in failures
     {
+        // The client has recovered from a much earlier one, as at its start.
+        if at + FAILURE_AGE_MAX < start && Some(at) != latest {
+            continue;
+        }
         let text = match code {
             Some(code) => format!("the last error of {name} for {api:?}: {code}, from node {node}"),
             None => format!("node {node} closed a connection of {name} during {api:?}"),
