@@ -255,7 +255,7 @@ impl CallDraw {
         let weights = Vec::from_iter(classes.iter().map(|(call, count)| {
             let tries = self.tries.get(&key(call)).copied().unwrap_or(0);
             let recurrence = count.min(&3).pow(2);
-            1 + 1000 * importance(kind, call) * recurrence / (1 + tries).pow(3)
+            1 + 1000 * importance(call) * recurrence / (1 + tries).pow(3)
         }));
         let mut choice = self.aims.below(weights.iter().sum());
         let index = weights.iter().position(|weight| {
@@ -287,11 +287,10 @@ fn is_same_class(one: &Call, other: &Call) -> bool {
         && (one.dependency.is_none() || is_similar_size(one.first_bytes, other.first_bytes))
 }
 
-fn importance(kind: Kind, call: &Call) -> u64 {
+fn importance(call: &Call) -> u64 {
     match call.label() {
         Some(pattern) if !is_verb(pattern) => 32,
-        // The open transaction of a paused instance has locks, which often protect it.
-        Some("COMMIT") if kind != Kind::Instance(Disruption::Pause) => 24,
+        Some("COMMIT") => 24,
         Some(verb) if is_reading_verb(verb) => 1,
         Some(_) | None => 8,
     }

@@ -87,6 +87,11 @@ impl Readiness {
         })
     }
 
+    /// The number of instances that have written, committed or called.
+    pub fn started_instances(&self) -> usize {
+        self.storing.len()
+    }
+
     /// Whether the application has got far enough to show which requests it sends.
     pub fn has_started(&self, now: u64) -> bool {
         !self.storing.is_empty() || self.is_any_working(now)

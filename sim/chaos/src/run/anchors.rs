@@ -104,7 +104,9 @@ impl Run {
     /// Whether the condition holds for a fault of this kind, at this request.
     pub(super) fn holds(&self, condition: Condition, kind: Kind, request: &Request) -> bool {
         match condition {
-            Condition::AtWork => self.is_at_work(kind, request),
+            Condition::AtWork => {
+                self.is_at_work(kind, request) && !self.lacks_successor(kind, request)
+            }
             // Results are read with a delay, so a single look would see losses that are none.
             Condition::CommittedWithoutResult => {
                 self.is_exposed && self.has_exposed_input() == Some(true)

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
+use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::text::Nanos;
 
 use super::calls::Fate;
@@ -13,6 +14,9 @@ use crate::faults::{
     Request, Script, TimedFault,
 };
 use crate::history::Action;
+
+/// The instances have joined their group this long after the first one has fetched.
+const JOIN_TIME: u64 = 8 * SECOND;
 
 /// The script that a fault belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +80,18 @@ impl Run {
         let is_disrupted = faults.any(|fault| fault.instance.is_some() && now < fault.end());
         let draw = &mut self.dependencies.draw;
         draw.advance(now, &self.history.calls, since, is_needed && !is_disrupted);
+    }
+
+    /// Whether this is a pause at a call, and no other instance could take over yet. One that has
+    /// not begun to work by now probably has no partition.
+    pub(super) fn lacks_successor(&self, kind: Kind, request: &Request) -> bool {
+        let is_early = self
+            .faults_from
+            .is_some_and(|at| self.now() < at + JOIN_TIME);
+        kind == Kind::Instance(Disruption::Pause)
+            && request.action.is_external()
+            && is_early
+            && self.readiness.started_instances() < self.settings.instances.min(2)
     }
 
     /// Begins the outage of one dependency, or of all. The caller resets the connection `except`.
@@ -286,7 +302,10 @@ impl Run {
         anchor.request = Some(request.action);
         anchor.dependency.clone_from(&call.dependency);
         if !anchor.follows {
-            anchor.pattern = anchor.pattern.or(call.patterns.first().cloned());
+            // A call that has met its size may have a pattern that no later one has.
+            if anchor.pattern.is_none() && anchor.bytes.is_none() {
+                anchor.pattern = call.patterns.first().cloned();
+            }
             anchor.instance = self.instance_of(request).and_then(NonZeroUsize::new);
             anchor.deadline.get_or_insert(Nanos(COUNT_TIMEOUT));
         }

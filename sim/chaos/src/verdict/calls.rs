@@ -8,7 +8,7 @@ use trialog_sim_base::clock::SECOND;
 use super::Evidence;
 use super::finding::Occasion;
 use super::path::{Step, Trail};
-use crate::faults::{CallFault, Kind};
+use crate::faults::{CallFault, Injected, Kind};
 use crate::history::{Call, CallOutcome, History, Located};
 
 /// A call with the id is looked for this long after the delivery.
@@ -45,6 +45,10 @@ pub fn steps(history: &History, located: Located<'_>, trail: &Trail) -> Vec<Step
 /// The fault after which a process that had the record repeated a call that the service had handled.
 pub fn retry(evidence: &Evidence<'_>, located: Located<'_>, trail: &Trail) -> Option<Occasion> {
     let [(_, received_at), _] = trail.deliveries?;
+    evidence
+        .faults
+        .iter()
+        .find(|fault| fault.is_of_dependency())?;
     let calls = of_record(evidence.history, located, trail);
     calls.iter().enumerate().find_map(|(index, (call, _))| {
         let fault = fault_at(evidence, call).filter(|_| call.outcome != CallOutcome::Dropped)?;
@@ -71,6 +75,19 @@ pub fn failure(evidence: &Evidence<'_>, located: Located<'_>, trail: &Trail) -> 
         calls.find_map(|(call, _)| fault_at(evidence, call))
     })?;
     Some(Occasion::InterruptedBy(received_at, fault))
+}
+
+/// Whether a call for the record has reached its service only after this pause.
+pub fn is_delayed_by(
+    history: &History,
+    located: Located<'_>,
+    trail: &Trail,
+    pause: &Injected,
+) -> bool {
+    of_record(history, located, trail).iter().any(|(call, _)| {
+        call.fault_at == Some(pause.at_ns)
+            && matches!(call.outcome, CallOutcome::Replied(at) if at > pause.at_ns)
+    })
 }
 
 /// The index of the fault of a dependency that has met this call.

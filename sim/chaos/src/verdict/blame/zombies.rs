@@ -11,9 +11,9 @@ use super::{Blame, Case};
 use crate::faults::{Disruption, Injected, Kind};
 use crate::history::Delivery;
 use crate::report::seconds;
-use crate::verdict::Cause;
 use crate::verdict::cause::Diagnosis;
 use crate::verdict::finding::{Occasion, Suspect};
+use crate::verdict::{Cause, calls};
 
 /// An instance that resumes keeps fetching for this long, until it learns of its eviction.
 const UNAWARE_TIME: u64 = SECOND;
@@ -41,6 +41,9 @@ impl<'r, 'a> Blame<'r, 'a> {
         };
         let has_commits = reads.groups.values().any(|group| group.committed.is_some());
         let sign_of_late_result = |pause: &Injected| {
+            if calls::is_delayed_by(history, hop.record, &self.trail(hop), pause) {
+                return Some("Its call reached the service only after that pause");
+            }
             let mut readings = history.listed_at.range(pause.at_ns..=pause.end());
             match readings.next() {
                 Some(_) if pause.at_ns <= unlisted_at => {
