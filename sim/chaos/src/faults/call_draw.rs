@@ -29,8 +29,12 @@ const FOLLOWER_TIMEOUT: u64 = 5 * SECOND;
 /// A fault is aimed by the calls of the first of these periods that has enough of them, or else by
 /// those of the last. It then waits for the second time.
 const PERIODS: [(u64, u64); 2] = [(SECOND, 3 * SECOND), (10 * SECOND, 6 * SECOND)];
+/// A fault that has waited so long, and for so many calls, is aimed again. Its kind of call may have
+/// ceased, as when a driver has prepared the statement.
+const STALE_AFTER: u64 = SECOND;
+const MISSES_MAX: usize = 20;
 const SAMPLE_MIN: usize = 4;
-const SAMPLE_MAX: usize = 200;
+const SAMPLE_MAX: usize = 2000;
 
 #[derive(Debug)]
 pub struct CallDraw {
@@ -43,7 +47,7 @@ pub struct CallDraw {
     aims: Draws,
     round: VecDeque<Step>,
     rounds: u64,
-    /// How often each kind was aimed at each dependency and pattern.
+    /// How often each kind has hit each dependency and pattern.
     tries: BTreeMap<(Kind, Option<String>, Option<String>), u64>,
     state: State,
 }
@@ -63,6 +67,7 @@ enum State {
     /// The first step of the round waits for its call until then. Its follower has the next id.
     Armed {
         leader: FaultId,
+        since: u64,
         until: u64,
     },
 }
@@ -111,7 +116,16 @@ impl CallDraw {
                 let armed = may_arm.then(|| self.arm(now, sample(now, calls, since)));
                 armed.flatten().unwrap_or(State::Yielding { until: now })
             }
-            State::Armed { leader, until } => self.advance_step(now, leader, until),
+            State::Armed {
+                leader,
+                since,
+                until,
+            } => {
+                let is_stale = since + STALE_AFTER <= now
+                    && calls.since(since).nth(MISSES_MAX).is_some()
+                    && !self.script.awaits_response(|_| true);
+                self.advance_step(now, leader, if is_stale { now } else { until })
+            }
             waiting @ (State::Yielding { .. } | State::Resting { .. }) => waiting,
         };
     }
@@ -128,6 +142,12 @@ impl CallDraw {
             // The step is aimed again.
             return State::Resting { until: now };
         };
+        let TimedFault { kind, on, .. } = self.script.written(leader).clone();
+        let aim = on.unwrap_or_default();
+        *self
+            .tries
+            .entry((kind, aim.dependency, aim.pattern))
+            .or_default() += 1;
         self.round.pop_front();
         State::Resting { until: end + GAP }
     }
@@ -224,7 +244,11 @@ impl CallDraw {
             self.add(now, follower, anchor);
         }
         let until = now + timeout;
-        Some(State::Armed { leader, until })
+        Some(State::Armed {
+            leader,
+            since: now,
+            until,
+        })
     }
 
     fn add(&mut self, now: u64, mut fault: TimedFault, anchor: Anchor) -> FaultId {
@@ -264,7 +288,6 @@ impl CallDraw {
             is_chosen
         })?;
         let (call, _) = classes[index];
-        *self.tries.entry(key(call)).or_default() += 1;
         Some(anchor_of(call, calls))
     }
 }
