@@ -89,6 +89,13 @@ impl Dependencies {
             failure: None,
         }
     }
+
+    /// Whether a pause at a call is in its first half. The drawn faults of the cluster wait then:
+    /// they would delay the takeover, and close the connection that shows the pause.
+    pub fn awaits_takeover(&self, now: u64) -> bool {
+        let mut holds = self.holds.iter();
+        holds.any(|hold| hold.paused.is_some() && now < hold.since.midpoint(hold.until))
+    }
 }
 
 impl Run {

@@ -71,7 +71,7 @@ impl Run {
         };
         schedule.advance(now, &self.hits, self.readiness.is_any_working(now), aim);
         let due = Vec::from_iter(std::iter::from_fn(|| {
-            schedule.take_due(now, None, |_| true)
+            schedule.take_due(now, None, |_| !self.dependencies.awaits_takeover(now))
         }));
         for fault in due {
             self.inject_untargeted(&fault);
@@ -152,6 +152,7 @@ impl Run {
                     && request.process.is_some()
                     && self.holds(Condition::AtWork, kind, request)
             }
+            _ if self.dependencies.awaits_takeover(self.now()) => false,
             Kind::LostResponse => request.gets_response,
             _ => true,
         });
