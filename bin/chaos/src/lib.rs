@@ -44,11 +44,11 @@ use std::time::{Duration, Instant, SystemTime};
 use trialog_chaos::plan::Plan;
 use trialog_chaos::{Run, Settings};
 use trialog_platform as platform;
-use trialog_runs::saved_run::{RunRecorder};
-use trialog_runs::source::{unwritable};
-use trialog_sim::{Verdict};
+use trialog_runs::saved_run::RunRecorder;
+use trialog_runs::source::unwritable;
+use trialog_sim::Verdict;
+use trialog_terminal::exit::Failure;
 use trialog_terminal::{exit, signals};
-use trialog_terminal::exit::{Failure};
 
 pub use args::Args;
 use check::Check;
@@ -229,7 +229,10 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
     if let Err(failure) = saved {
         trialog_seeds::warn(failure.message);
     }
-    Outcome::of(&result).lines().iter().for_each(trialog_seeds::warn);
+    Outcome::of(&result)
+        .lines()
+        .iter()
+        .for_each(trialog_seeds::warn);
     driver.serve_test(&events, &result)?;
     trialog_seeds::exit_with(report.verdict())
 }
