@@ -178,6 +178,11 @@ impl<'a> Driver<'a> {
         for query in self.queries.drain(..) {
             lacking.extend(query.finish(self.run).err());
         }
+        lacking.extend(
+            self.test
+                .as_ref()
+                .and_then(|test| test.discard_stale_list(self.run)),
+        );
         let sharing =
             decoy.and_then(|decoy| decoy.inspect(self.run, self.relay.has_check_connected));
         let mut report = self.run.finish(self.instances.failure.take());

@@ -166,7 +166,7 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
     let services = &args.dependencies.dependency;
     let mut environment = dependencies::environment(services);
     environment.push(("TRIALOG_SEED", seed.to_string()));
-    reset(args, &environment)?;
+    let decoy = Decoy::around_reset(args, seed, || reset(args, &environment))?;
     let ports = Ports::bind(args)?;
     let processed = args
         .processed
@@ -193,8 +193,8 @@ fn run_seed(args: &Args, plan: &Plan, settings: Settings) -> Result<(), Failure>
     let check_environment =
         check_access.map_or(environment.clone(), |access| access.environment(1));
     let check = args.check_command.as_deref();
-    let check = check.map(|text| Check::new(text, check_environment.clone(), args.record_payloads));
-    let decoy = Decoy::new(args, seed, check_environment)?;
+    let decoy = decoy.map(|decoy| decoy.with_environment(check_environment.clone()));
+    let check = check.map(|text| Check::new(text, check_environment, args.record_payloads));
     let load = Load::new(args);
     let mut instances = Instances::new(args, &access);
     let capture = instances.capture.clone();

@@ -26,6 +26,7 @@ pub struct Outcome {
     findings: Vec<Finding>,
     planned: Vec<String>,
     late_faults: usize,
+    unmet_conditions: Vec<String>,
     trace: Vec<String>,
     coverage: Coverage,
     report: Option<String>,
@@ -83,6 +84,11 @@ impl Outcome {
             None if self.lacking.is_empty() => Verdict::Passed,
             None => Verdict::Inconclusive,
         }
+    }
+
+    /// Whether each fault came at its anchor, and each condition of the plan held.
+    pub fn is_as_planned(&self) -> bool {
+        self.late_faults == 0 && self.unmet_conditions.is_empty()
     }
 
     /// The kinds of its violations, the most frequent first.

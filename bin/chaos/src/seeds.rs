@@ -69,11 +69,14 @@ impl Batch {
     }
 
     /// What it means that so many replays have passed.
-    fn describe_passes(&self, passes: usize) -> Option<String> {
+    fn describe_passes(&self, passes: &[Outcome], args: &Args) -> Option<String> {
         let count = self.count.filter(|_| self.is_replay)?;
         let mut text = format!(". The plan had reproduced its finding in {count}");
-        if !count.is_starved {
-            let percent = count.percent_within(passes);
+        let is_filtered = !args.faults.is_empty() || !args.without.is_empty();
+        if is_filtered || !passes.iter().all(Outcome::is_as_planned) {
+            text += ", but these replays did not all have the plan's faults as planned, so they prove less";
+        } else if !count.is_starved {
+            let percent = count.percent_within(passes.len());
             text += &format!(", so that bug would have shown with a probability of {percent} %");
         }
         Some(text)
@@ -230,7 +233,16 @@ pub fn summarize(outcomes: &[Outcome], args: &Args, batch: &Batch) -> Result<(),
     );
     let mut summary = format!("{runs}: {}", counts.join(", "));
     if worst == Verdict::Passed {
-        summary.extend(batch.describe_passes(outcomes.len()));
+        summary.extend(batch.describe_passes(outcomes, args));
+    }
+    let has_failed_check = |outcome: &Outcome| {
+        outcome
+            .targets()
+            .iter()
+            .any(|target| target.kind == "check-failed")
+    };
+    if batch.jobs > 1 && outcomes.iter().all(has_failed_check) {
+        summary += ". The check has failed in every run. If the runs share a database, each sees the others' results: try --jobs 1 and a --reset-command";
     }
     let saved = args
         .junit

@@ -20,24 +20,28 @@ use trialog_terminal::exit::Failure;
 
 /// No feed has this id, and a check that parses numbers accepts it.
 const ABSENT_ID: &str = "2000000000";
+/// The replays of a plan and the trials of a search have consecutive seeds, but fewer than this.
+const SEED_DISTANCE: u64 = 100_003;
 
 pub struct Decoy<'a> {
     processed_command: Option<&'a str>,
     check_command: Option<&'a str>,
     /// That of the real commands.
     environment: Environment,
-    /// Two unused seeds. An earlier command may have left results for the first. The second is
-    /// random, and an application may map it to the database of a used one.
-    seeds: [u64; 2],
-    folder: TempDir,
+    /// Two unused seeds, each with a copy of the working folder. Only results that both find are
+    /// shared, because each can mislead. The first may find what an earlier command has left for its
+    /// seed, or in the folder before `--reset-command`. The second is random, and an application may
+    /// map it to the database of a used one. Its folder is from after `--reset-command`, which may
+    /// have written the name of this run's database there.
+    places: [(u64, TempDir); 2],
 }
 
 impl<'a> Decoy<'a> {
-    /// Call after `--reset-command`, and before the application starts. `None` if the run can share nothing.
-    pub fn new(
+    /// Calls `reset` once. Use it before the application starts. `None` if the run can share nothing.
+    pub fn around_reset(
         args: &'a Args,
         seed: u64,
-        environment: Environment,
+        reset: impl FnOnce() -> Result<(), Failure>,
     ) -> Result<Option<Decoy<'a>>, Failure> {
         let overlaps = args.overlap.is_some_and(|runs| runs > 1);
         // A run rejects the processed ids of an earlier one at its start, but cannot do so for a check.
@@ -46,16 +50,34 @@ impl<'a> Decoy<'a> {
         let check_command = args.check_command.as_deref();
         let check_command = check_command.filter(|_| overlaps || inherits);
         if processed_command.is_none() && check_command.is_none() {
-            return Ok(None);
+            return reset().map(|()| None);
         }
-        let last_seed = args.seeds.map_or(seed, |seeds| *seeds.range().end());
+        let unused_seed = match args.seeds {
+            Some(seeds) => seeds.range().end().wrapping_add(1),
+            None => seed.wrapping_add(SEED_DISTANCE),
+        };
+        let before_reset = working_folder::snapshot(args)?;
+        reset()?;
         Ok(Some(Decoy {
             processed_command,
             check_command,
-            environment,
-            seeds: [last_seed.wrapping_add(1), rand::random::<u32>().into()],
-            folder: working_folder::snapshot(args)?,
+            environment: Environment::new(),
+            places: [
+                (unused_seed, before_reset),
+                (
+                    rand::random::<u32>().into(),
+                    working_folder::snapshot(args)?,
+                ),
+            ],
         }))
+    }
+
+    /// The commands get this environment, which is known only once the cluster has its ports.
+    pub fn with_environment(self, environment: Environment) -> Decoy<'a> {
+        Decoy {
+            environment,
+            ..self
+        }
     }
 
     /// Takes shared results out of the verdict. Returns the reason for which the run then cannot pass.
@@ -69,7 +91,7 @@ impl<'a> Decoy<'a> {
         };
         let mut reason = None;
         if let Some(text) = self.processed_command
-            && self.seeds.iter().all(|seed| self.lists_ids(text, *seed))
+            && self.places.iter().all(|place| self.lists_ids(text, place))
         {
             run.skip_rule();
             reason = Some(describe("--processed-command"));
@@ -79,42 +101,42 @@ impl<'a> Decoy<'a> {
             && !has_check_connected
             && run.input_ids().next().is_some()
             && self
-                .seeds
+                .places
                 .iter()
-                .all(|seed| self.passes(text, *seed, run, ""))
-            && !self.passes(text, self.seeds[0], run, &format!("{ABSENT_ID}\n"))
+                .all(|place| self.passes(text, place, run, ""))
+            && !self.passes(text, &self.places[0], run, &format!("{ABSENT_ID}\n"))
         {
             run.on_checked(CheckOutcome::Undecided(describe("--check-command")));
         }
         reason
     }
 
-    fn command(&self, text: &str, seed: u64) -> Command {
+    fn command(&self, text: &str, (seed, folder): &(u64, TempDir)) -> Command {
         let mut command = shell::command(text, &self.environment);
         command
-            .current_dir(self.folder.path())
-            .env("PWD", self.folder.path())
+            .current_dir(folder.path())
+            .env("PWD", folder.path())
             .env("TRIALOG_SEED", seed.to_string())
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
         command
     }
 
-    fn lists_ids(&self, text: &str, seed: u64) -> bool {
-        let mut command = self.command(text, seed);
+    fn lists_ids(&self, text: &str, place: &(u64, TempDir)) -> bool {
+        let mut command = self.command(text, place);
         let job = Job::start("--processed-command", &mut command, usize::MAX, TIMEOUT);
         let lines = job.and_then(Job::wait).unwrap_or_default();
         lines.iter().any(|line| id_of(line).is_some())
     }
 
-    fn passes(&self, text: &str, seed: u64, run: &Run, further_ids: &str) -> bool {
+    fn passes(&self, text: &str, place: &(u64, TempDir), run: &Run, further_ids: &str) -> bool {
         let ids = query::input_ids(run).ok().and_then(|mut file| {
             file.seek(io::SeekFrom::End(0)).ok()?;
             file.write_all(further_ids.as_bytes()).ok()?;
             file.rewind().ok().map(|()| file)
         });
         ids.is_some_and(|ids| {
-            let mut command = self.command(text, seed);
+            let mut command = self.command(text, place);
             let job = Job::start("--check-command", command.stdin(ids), usize::MAX, TIMEOUT);
             job.and_then(Job::wait).is_ok()
         })

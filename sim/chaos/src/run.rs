@@ -355,6 +355,18 @@ impl Run {
         self.history.listed_at.insert(read_at);
     }
 
+    /// Whether the application has received a record or begun a call since the latest such reading.
+    #[must_use]
+    pub fn has_worked_since_listing(&self) -> bool {
+        let history = &self.history;
+        history.listed_at.last().is_some_and(|listed_at| {
+            let partitions = history.reads.partitions.values();
+            let mut deliveries = partitions.filter_map(|reads| reads.deliveries.last());
+            deliveries.any(|delivery| delivery.at > *listed_at)
+                || history.calls.since(listed_at + 1).next().is_some()
+        })
+    }
+
     /// The driver has measured the load. Once the application is being stopped, it no longer matters.
     pub fn on_cpu_sample(&mut self, sample: &CpuSample) {
         if !self.history.clients.is_stopping {

@@ -24,6 +24,8 @@ pub struct Session<'a> {
     failure: Option<String>,
     /// The application has had its time, and the run has stopped its instances.
     is_recovered: bool,
+    /// The latest list of processed ids is from before that.
+    is_list_early: bool,
 }
 
 enum Phase {
@@ -48,6 +50,7 @@ impl<'a> Session<'a> {
             faults: BTreeMap::new(),
             failure: None,
             is_recovered: false,
+            is_list_early: false,
         }
     }
 
@@ -104,6 +107,15 @@ impl<'a> Session<'a> {
         self.is_recovered = true;
     }
 
+    /// Takes a list of ids out of the verdict if the application has gone on after it, because the
+    /// list may lack a result or a duplicate. Returns the reason for which the run then cannot pass.
+    pub fn discard_stale_list(&self, run: &mut Run) -> Option<String> {
+        (self.is_list_early && run.has_worked_since_listing()).then(|| {
+            run.skip_rule();
+            "the application went on after the test had listed its results; close it first, or list them until the recovery is done, as findings() does with a function".to_owned()
+        })
+    }
+
     /// `result` is the object of `--json`.
     pub fn on_verdict(&mut self, result: &Value) {
         let concluded = Phase::Concluded(result.clone());
@@ -153,7 +165,10 @@ impl<'a> Session<'a> {
     fn end_faults(&mut self, ids: Option<Vec<String>>, run: &mut Run) -> Result<(), Rejection> {
         match (ids, self.args.processed_by_test) {
             _ if matches!(self.phase, Phase::Concluded(_)) => {}
-            (Some(ids), true) => query::report_processed(run, run.now(), &ids),
+            (Some(ids), true) => {
+                query::report_processed(run, run.now(), &ids);
+                self.is_list_early = !self.is_recovered;
+            }
             (None, false) => {}
             (Some(_), false) => {
                 let why =
