@@ -12,6 +12,8 @@ use super::*;
 use crate::changes::MIN_INSYNC_REPLICAS;
 use crate::reassignments::is_reassigned;
 
+const MIN_ISR_ORIGIN: &str = "trialog.replication.state.min.isr";
+
 /// A new cluster with the ELR. Node 1 is its active controller and a broker.
 struct Cluster {
     world: World,
@@ -419,8 +421,7 @@ fn a_chosen_minimum_applies_to_two_replicas_too() {
     cluster.create("inherits", 1, 2);
     cluster.create("own", 1, 2);
     assert!(cluster.set(Resource::topic("own".into()), MIN_INSYNC_REPLICAS, "1"));
-    let origin = ClusterEntry::Hidden(StateKey::MinIsrOrigin).to_string();
-    assert!(!cluster.set(Resource::all_brokers(), &origin, "file:2"));
+    assert!(!cluster.set(Resource::all_brokers(), MIN_ISR_ORIGIN, "file:2"));
     assert!(cluster.set(Resource::all_brokers(), MIN_INSYNC_REPLICAS, "2"));
     assert_eq!(
         ["inherits", "own"].map(|name| cluster.min_isr(name)),
@@ -454,9 +455,7 @@ fn a_minimum_of_unknown_origin_follows_the_files_only_if_it_matched_them() {
         cluster.create("t", 1, 1);
         let unknown = trialog_wire::ConfigRecord {
             resource_type: Resource::BROKER,
-            name: ClusterEntry::Hidden(StateKey::MinIsrOrigin)
-                .to_string()
-                .into(),
+            name: MIN_ISR_ORIGIN.into(),
             value: None,
             ..Default::default()
         };
