@@ -131,7 +131,7 @@ jobs:
       - name: Install with the README's command
         run: |
           grep '^cargo install' README.md | bash -e
-          trialog sim run --seed 1
+          trialog sim run --seed 1 --strict
 
   publish:
     if: github.event_name == 'push'

@@ -55,7 +55,7 @@ jobs:
         with:
           name: trialog
       - run: chmod +x trialog && echo "$PWD" >> "$GITHUB_PATH"
-      - run: trialog sim soak --for "$DURATION" --worlds "$WORLDS" --shrink-for 5m > summary.txt
+      - run: trialog sim soak --strict --for "$DURATION" --worlds "$WORLDS" --shrink-for 5m > summary.txt
         timeout-minutes: 330
       - if: ${{ !cancelled() }}
         run: sed 's/^/    /' summary.txt | tee -a "$GITHUB_STEP_SUMMARY"

@@ -15,7 +15,8 @@ mod world;
 
 pub use trialog_sim_base::text::Nanos;
 pub use trialog_sim_base::{
-    Invariant, Subject, Verdict, Violation, choice, clock, damage, disk, faults, names,
+    Grade, Invariant, Strictness, Subject, Verdict, Violation, choice, clock, damage, disk, faults,
+    names,
 };
 pub use trialog_sim_client::admin::properties::changeable_properties;
 pub use trialog_sim_client::committer;
@@ -59,7 +60,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The plan that `seed` draws.
+    /// The strict plan that `seed` draws.
     ///
     /// # Panics
     /// If the duration or the number of nodes is out of range.

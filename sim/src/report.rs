@@ -54,8 +54,10 @@ pub struct Report {
     pub exemptions: BTreeMap<Exemption, Usage>,
     /// The outcome.
     pub verdict: Verdict,
-    /// The first violation.
+    /// The first violation that fails the run.
     pub violation: Option<Violation>,
+    /// The first suspicion of a run that is not [strict](crate::Plan::strict).
+    pub suspicion: Option<Violation>,
 }
 
 impl Report {

@@ -185,6 +185,7 @@ fn attempt(best: &Failing, edit: &Edit, invariant: Invariant) -> Option<Failing>
     // The saved plan must be valid, and leave nothing for the seed to draw.
     let saved = Template {
         document: plan.to_json().parse().ok()?,
+        strictness: crate::Strictness::Lenient,
         ..Template::default()
     };
     saved

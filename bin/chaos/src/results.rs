@@ -169,10 +169,12 @@ fn to_json(report: &Report, replay: &str, elapsed: Duration) -> Value {
         lacking: report.lacking.clone(),
         violation: report.violation().map(|finding| ViolationRecord {
             invariant: finding.kind.to_owned(),
+            grade: None,
             at_ms: finding.at_ms,
             message: finding.message.clone(),
             replay: replay.to_owned(),
         }),
+        suspicion: None,
         trace: findings(report),
         risk: RiskRecord {
             acknowledged_records: report.figures.acknowledged,

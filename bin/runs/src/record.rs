@@ -31,6 +31,8 @@ pub struct Record {
     pub property_changes: BTreeMap<String, u64>,
     pub lacking: Vec<String>,
     pub violation: Option<ViolationRecord>,
+    /// The first suspicion of a run without `--strict`.
+    pub suspicion: Option<ViolationRecord>,
     /// The failure trace. The results of release 0.7.0 have the other name.
     #[serde(alias = "story")]
     pub trace: Vec<String>,
@@ -128,6 +130,8 @@ impl Record {
                     (exemption.name().to_owned(), ExemptionRecord::new(usage))
                 })
                 .collect(),
+            suspicion: (report.suspicion.as_ref())
+                .map(|suspicion| ViolationRecord::new(suspicion, replay.clone())),
             violation: report
                 .violation
                 .as_ref()

@@ -7,11 +7,11 @@ use trialog_base::config::effective::is_effective;
 use trialog_base::config::{broker_key, properties, table, unknown};
 use trialog_client::properties::{Override, text};
 use trialog_core::mutant::Mutant;
-use trialog_seeds::warn;
+use trialog_seeds::{Strict, ViolationRecord, printable_lines, warn};
 use trialog_sim::faults::Fault;
 use trialog_sim::plan::{self, Expect, Incident, Load, PlanError, Properties, SavedFailure};
 use trialog_sim::{Nanos, Plan, Report, Template};
-use trialog_terminal::exit::Failure;
+use trialog_terminal::exit::{self, Failure};
 use trialog_terminal::output::quoted;
 
 use super::Span;
@@ -53,6 +53,8 @@ pub struct Source {
     /// Enable a known bug. `sim mutants --list` lists them.
     #[arg(long, value_name = "NAME", value_parser = mutant)]
     mutant: Option<Mutant>,
+    #[command(flatten)]
+    strict: Strict,
 }
 
 /// Draws the plans of a [`Source`] whose files have been read.
@@ -82,8 +84,10 @@ impl Source {
         config: Option<&Path>,
         overrides: &[Override],
         load: Load,
+        strict: Strict,
     ) -> Source {
         Source {
+            strict,
             incident: Some(incident),
             records_only: load == Load::Records,
             config: config.map(Path::to_owned),
@@ -92,14 +96,16 @@ impl Source {
         }
     }
 
-    /// The options `--nodes`, `-X` and `--mutant`.
+    /// The options `--nodes`, `-X`, `--mutant` and `--strict`.
     pub fn of_nodes(
         nodes: usize,
         duration: Span,
         overrides: Vec<Override>,
         mutant: Option<Mutant>,
+        strict: Strict,
     ) -> Source {
         Source {
+            strict,
             duration: Some(duration),
             nodes: Some(nodes),
             overrides,
@@ -133,6 +139,7 @@ impl Source {
             duration: self.duration.map(|span| Nanos(span.nanos())),
             mutant: self.mutant,
             expect: self.expect.as_ref().map(|_| Expect::NoLoss),
+            strictness: self.strict.strictness(),
             config,
             overrides: self.overridden_properties(),
             only: (!self.faults.is_empty()).then(|| kinds(&self.faults)),
@@ -186,7 +193,8 @@ impl Source {
         Ok(loaded)
     }
 
-    /// These options as they are typed, each with a leading space.
+    /// These options as they are typed, each with a leading space. `--strict` is not among them,
+    /// because it changes nothing before the first suspicion.
     pub fn flags(&self) -> String {
         let list = |names: &[String]| (!names.is_empty()).then(|| names.join(","));
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
@@ -318,10 +326,15 @@ impl Loaded {
         })
     }
 
-    /// Reports on stderr how the run differs from its plan: skipped faults, or another result than the saved failure.
+    /// Reports on stderr a suspicion, and how the run differs from its plan: skipped faults, or
+    /// another result than the saved failure.
     pub fn compare(&self, report: &Report) {
         if report.violation.is_none() {
             self.warn_of_skipped_faults(|kind| report.faults.get(kind).copied().unwrap_or(0));
+        }
+        if let Some(suspicion) = &report.suspicion {
+            let record = ViolationRecord::new(suspicion, self.replay.clone());
+            exit::say(printable_lines(&record.as_suspicion()));
         }
         let Some(saved) = &self.plan.failure else {
             return;
@@ -334,6 +347,7 @@ impl Loaded {
                 "still fails, but the run differs".to_owned()
             }
             Some(failure) => format!("now violates {} instead", failure.invariant),
+            None if report.suspicion.is_some() => "fails only with --strict".to_owned(),
             None => "no longer fails".to_owned(),
         };
         warn(format_args!(

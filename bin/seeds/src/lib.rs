@@ -8,22 +8,42 @@ pub mod cause;
 pub mod pool;
 mod selection;
 pub mod small_world;
+mod suspicions;
 
 use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::text::printable;
-use trialog_sim_base::{Verdict, Violation};
+use trialog_sim_base::{Grade, Strictness, Verdict, Violation};
 use trialog_terminal::exit::{self, Failure};
 
 pub use selection::{Seeds, Shard};
+pub use suspicions::Suspicions;
+
+/// The flag of every command that gives a verdict on a simulation.
+#[derive(clap::Args, Clone, Copy, Default)]
+pub struct Strict {
+    /// Also fail on a suspicion, such as a missed deadline. By default only harm and unsafe states fail a run.
+    #[arg(long, env = "TRIALOG_SIM_STRICT", value_parser = clap::builder::BoolishValueParser::new())]
+    strict: bool,
+}
+
+impl Strict {
+    /// Its value.
+    pub fn strictness(self) -> Strictness {
+        Strictness::of_flag(self.strict)
+    }
+}
 
 /// A violation in JSON results. Scripts rely on the field names.
 #[allow(missing_docs)]
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ViolationRecord {
     pub invariant: String,
+    /// Only the violations of simulated invariants have one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grade: Option<Grade>,
     pub at_ms: u64,
     pub message: String,
     pub replay: String,
@@ -35,9 +55,28 @@ impl ViolationRecord {
         ViolationRecord {
             invariant: violation.invariant.name().to_owned(),
             at_ms: violation.at / MILLISECOND,
+            grade: Some(violation.grade),
             message: violation.message.clone(),
-            replay,
+            replay: replay_of(&replay, Some(violation)),
         }
+    }
+
+    /// The lines that report the suspicion of one run.
+    pub fn as_suspicion(&self) -> String {
+        let (invariant, at_ms, message) = (&self.invariant, self.at_ms, &self.message);
+        format!(
+            "suspicion of {invariant} at {at_ms} ms: {message}\n{}",
+            again(&self.replay)
+        )
+    }
+}
+
+/// The command that fails with `violation`, if `replay` repeats its run. Only a suspicion needs a flag.
+pub fn replay_of(replay: &str, violation: Option<&Violation>) -> String {
+    if violation.is_some_and(|violation| violation.grade == Grade::Suspicion) {
+        format!("{replay} --strict")
+    } else {
+        replay.to_owned()
     }
 }
 

@@ -10,7 +10,7 @@ use trialog_sim_harness::{ActionSet, Detail, Plan, Report, SmallWorld};
 use trialog_terminal::exit::{self, Failure};
 
 use super::cause::Cause;
-use super::{Seeds, Shard, ViolationRecord, again, pool, print};
+use super::{Seeds, Shard, Strict, Suspicions, ViolationRecord, again, pool, print};
 
 /// The mutants that an executable contains.
 pub trait MutantCatalog: 'static {
@@ -37,6 +37,8 @@ pub struct Args<C: MutantCatalog> {
     /// Enable a known bug. `sim mutants --list` lists them.
     #[arg(long, value_name = "NAME", value_parser = C::named)]
     mutant: Option<Mutant>,
+    #[command(flatten)]
+    strict: Strict,
     /// Take only these actions of the seed, such as 1..4,9. Higher numbers extend the run.
     #[arg(long, value_name = "NUMBERS")]
     actions: Option<ActionSet>,
@@ -78,6 +80,7 @@ pub fn run(world: &SmallWorld, args: &Args<impl MutantCatalog>) -> Result<(), Fa
             seed,
             mutant: args.mutant,
             actions: args.actions.clone(),
+            strictness: args.strict.strictness(),
         };
         let (report, wall_ms) = timed(world, &plan);
         let start = Instant::now();
@@ -90,7 +93,7 @@ pub fn run(world: &SmallWorld, args: &Args<impl MutantCatalog>) -> Result<(), Fa
         )
     };
     let (mut violated, mut counts, mut last_run) = (0, BTreeMap::new(), None);
-    let mut outcome = Ok(());
+    let (mut suspicions, mut outcome) = (Suspicions::default(), Ok(()));
     let seeds = shard.seeds([first, last], args.time_limit);
     pool::ordered(
         seeds,
@@ -99,6 +102,9 @@ pub fn run(world: &SmallWorld, args: &Args<impl MutantCatalog>) -> Result<(), Fa
         |((plan, report), wall_ms)| {
             violated += u64::from(report.violation.is_some());
             last_run = Some(plan.seed);
+            if let Some(suspicion) = suspicion_of(world, &plan, &report) {
+                suspicions.add(&suspicion);
+            }
             for (name, count) in &report.counts {
                 *counts.entry(*name).or_insert(0) += count;
             }
@@ -114,12 +120,14 @@ pub fn run(world: &SmallWorld, args: &Args<impl MutantCatalog>) -> Result<(), Fa
         message: "the shard has none of these seeds".to_owned(),
     })?;
     if !args.json {
+        suspicions.paragraphs().try_for_each(print)?;
         let counts = counts
             .iter()
             .map(|(name, count)| format!(", {count} {}", name.replace('_', " ")));
         print(format_args!(
-            "seeds {first}..{last}: {violated} violated{}",
-            String::from_iter(counts)
+            "seeds {first}..{last}: {violated} violated{}{}",
+            String::from_iter(counts),
+            suspicions.remark()
         ))?;
     }
     match violated {
@@ -164,6 +172,12 @@ pub fn replay_line(world: &SmallWorld, plan: &Plan) -> String {
     line + " --trace"
 }
 
+/// The suspicion of a lenient run.
+pub fn suspicion_of(world: &SmallWorld, plan: &Plan, report: &Report) -> Option<ViolationRecord> {
+    let suspicion = report.suspicion.as_ref()?;
+    Some(ViolationRecord::new(suspicion, replay_line(world, plan)))
+}
+
 fn print_seed(
     world: &SmallWorld,
     args: &Args<impl MutantCatalog>,
@@ -193,6 +207,7 @@ fn print_seed(
             "wall_ms": wall_ms as u64,
             "marks": BTreeMap::from_iter(marks),
             "violation": violation,
+            "suspicion": suspicion_of(world, plan, report),
             "trace": trace,
         });
         for (name, count) in &report.counts {

@@ -74,7 +74,7 @@ pub fn run(
     } else {
         trace.explanation()
     };
-    let explanation = report::explanation(&loaded, lines);
+    let explanation = report::explanation(&loaded, &report, lines);
     if prints_events {
         printer.print(trace.events);
         printer.flush();
@@ -96,6 +96,7 @@ pub fn run(
         report.events,
         report.operations
     );
+    let record = |violation| ViolationRecord::new(violation, loaded.replay.clone());
     let json = serde_json::json!({
         "type": "summary",
         "seed": report.seed,
@@ -103,7 +104,8 @@ pub fn run(
         "hash": hash,
         "events": report.events,
         "operations": report.operations,
-        "violation": report.violation.as_ref().map(|violation| ViolationRecord::new(violation, loaded.replay)),
+        "violation": report.violation.as_ref().map(record),
+        "suspicion": report.suspicion.as_ref().map(record),
     });
     printer.finish(&text, &json)?;
     trialog_seeds::exit_with(report.verdict)

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use trialog_runs::source::{Loaded, Source, is_simulation, unwritable};
-use trialog_seeds::{again, pool, print};
+use trialog_seeds::{again, pool, print, replay_of};
 use trialog_sim::trace::Rank;
 use trialog_sim::{Report, html, trace_plan};
 use trialog_terminal::exit::Failure;
@@ -43,7 +43,8 @@ pub fn run(Args { what, out, source }: &Args) -> Result<(), Failure> {
 /// Writes the HTML report of a plan.
 pub fn write(loaded: &Loaded, path: &Path) -> Result<Report, Failure> {
     let (report, trace) = trace_plan(&loaded.plan, Rank::Idle);
-    let page = html(&loaded.plan, &report, &trace, &loaded.replay);
+    let replay = replay_of(&loaded.replay, report.violation.as_ref());
+    let page = html(&loaded.plan, &report, &trace, &replay);
     let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
     directory
         .and_then(|()| std::fs::write(path, page))
@@ -54,15 +55,19 @@ pub fn write(loaded: &Loaded, path: &Path) -> Result<Report, Failure> {
 /// [`explanation`] for a run that was not traced.
 pub fn explain(loaded: &Loaded, report: &Report) -> Vec<String> {
     match report.violation {
-        Some(_) => explanation(loaded, trace_plan(&loaded.plan, Rank::Idle).1.explanation()),
+        Some(_) => explanation(
+            loaded,
+            report,
+            trace_plan(&loaded.plan, Rank::Idle).1.explanation(),
+        ),
         None => Vec::new(),
     }
 }
 
 /// The lines that explain a violation, and its replay command; nothing without a violation.
-pub fn explanation(loaded: &Loaded, mut lines: Vec<String>) -> Vec<String> {
+pub fn explanation(loaded: &Loaded, report: &Report, mut lines: Vec<String>) -> Vec<String> {
     if !lines.is_empty() {
-        lines.push(again(&loaded.replay));
+        lines.push(again(&replay_of(&loaded.replay, report.violation.as_ref())));
     }
     lines
 }

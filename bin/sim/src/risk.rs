@@ -13,7 +13,7 @@ use trialog_base::config::broker_key;
 use trialog_client::properties::Override;
 use trialog_cluster::options::Options;
 use trialog_runs::source::{Planner, Source};
-use trialog_seeds::{Seeds, pool, print};
+use trialog_seeds::{Seeds, Strict, Suspicions, pool, print, printable_lines};
 use trialog_sim::committer::Kind;
 use trialog_sim::plan::{Incident, Load};
 use trialog_terminal::exit::{self, Failure};
@@ -59,6 +59,8 @@ pub struct Args {
     /// Run each incident with the seeds from A to B, and report the worst figures. Default: 1..3 for files, and 1..1 for a cluster.
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
+    #[command(flatten)]
+    strict: Strict,
     /// Number of threads; results do not depend on it. Default: one per core.
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
@@ -137,7 +139,8 @@ fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure>
     let mut planners = Vec::new();
     for file in &args.files {
         let mut planner =
-            Source::of_incident(incidents[0], Some(file), &args.overrides, load).planner()?;
+            Source::of_incident(incidents[0], Some(file), &args.overrides, load, args.strict)
+                .planner()?;
         let example = planner
             .draw(seeds.first)
             .map_err(|Failure { code, message }| Failure {
@@ -164,7 +167,8 @@ fn measure(args: &Args, incidents: &[Incident]) -> Result<Vec<Outcome>, Failure>
             let mut overrides = args.overrides.clone();
             overrides.retain(|flag| kafka.iter().all(|default| default.name() != flag.name()));
             overrides.extend(kafka);
-            planner = Source::of_incident(incidents[0], Some(file), &overrides, load).planner()?;
+            planner = Source::of_incident(incidents[0], Some(file), &overrides, load, args.strict)
+                .planner()?;
         }
         planners.push((file, planner));
     }
@@ -214,6 +218,16 @@ fn run_cells(cells: &[Cell], seeds: Seeds, jobs: Option<u16>) -> Result<Vec<Outc
         failure.is_none()
     });
     progress.finish_and_clear();
+    let mut suspicions = Suspicions::default();
+    for suspicion in outcomes
+        .iter()
+        .filter_map(|outcome| outcome.suspicion.as_ref())
+    {
+        suspicions.add(suspicion);
+    }
+    for paragraph in suspicions.paragraphs() {
+        exit::say(printable_lines(&paragraph));
+    }
     failure.map_or(Ok(outcomes), Err)
 }
 

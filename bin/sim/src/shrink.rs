@@ -40,14 +40,16 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let report = pool::timed(loaded.plan.seed, || trialog_sim::run_plan(&loaded.plan)).report;
     loaded.compare(&report);
     if report.violation.is_none() {
-        let hint = if report.risk.lost.is_empty() {
+        let hint = if report.suspicion.is_some() {
+            "; add `--strict` to shrink its suspicion"
+        } else if report.risk.lost.is_empty() {
             ""
         } else {
             "; add `--expect no-loss` to shrink its permitted loss"
         };
         return Err(Failure {
             code: 2,
-            message: format!("nothing to shrink: the run violates no invariant{hint}"),
+            message: format!("nothing to shrink: the run does not fail{hint}"),
         });
     }
     let input = if args.what.parse::<u64>().is_ok() {

@@ -14,7 +14,7 @@ use indicatif::ProgressBar;
 use rustix::time::{ClockId, clock_gettime};
 use trialog_core::mutant::Mutant;
 use trialog_runs::source::unwritable;
-use trialog_seeds::{exit_with, pool, print, warn};
+use trialog_seeds::{Strict, exit_with, pool, print, warn};
 use trialog_terminal::exit::{self, Failure};
 use trialog_terminal::signals;
 
@@ -45,6 +45,8 @@ pub struct Args {
     /// Enable a known bug. `sim mutants --list` lists them.
     #[arg(long, value_name = "NAME", value_parser = trialog_runs::source::mutant)]
     mutant: Option<Mutant>,
+    #[command(flatten)]
+    strict: Strict,
     /// Number of threads. Default: one per core.
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
@@ -154,8 +156,11 @@ impl Soak<'_> {
     fn run_seeds(&self) -> Result<(), Failure> {
         while let Some((world, seed)) = self.next_seed() {
             let start = thread_cpu_time();
-            let outcome = world.run(seed, self.args.mutant)?;
+            let (outcome, suspicion) = world.run(seed, self.args.mutant, self.args.strict)?;
             let cpu_time = thread_cpu_time().saturating_sub(start);
+            if let Some(suspicion) = &suspicion {
+                self.tally().suspicions.add(suspicion);
+            }
             let new_cause = self.tally().add(world, seed, &outcome, cpu_time);
             let (Some(cause), Outcome::Failed(failed)) = (new_cause, outcome) else {
                 continue;

@@ -1,4 +1,4 @@
-//! Totals over many seeds: what the configuration risks, coverage, and failures grouped by invariant.
+//! Totals over many seeds: what the configuration risks, coverage, suspicions, and failures grouped by invariant.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 use trialog_core::mark;
 use trialog_net::machine::peak_memory;
 use trialog_runs::record::{OutageRecord, Record};
-use trialog_seeds::ViolationRecord;
+use trialog_seeds::{Suspicions, ViolationRecord};
 use trialog_sim::Verdict;
 use trialog_terminal::exit::Failure;
 
@@ -49,6 +49,7 @@ pub struct Summary {
     /// The dynamic properties that got another value in some seed.
     changed: BTreeSet<String>,
     risks: Risks,
+    suspicions: Suspicions,
     failures: BTreeMap<String, Vec<(u64, ViolationRecord)>>,
 }
 
@@ -239,6 +240,9 @@ impl Summary {
             }
         }
         self.risks.add(record);
+        if let Some(suspicion) = &record.suspicion {
+            self.suspicions.add(suspicion);
+        }
         if let Some(violation) = &record.violation {
             self.violated += 1;
             self.failures
@@ -261,6 +265,7 @@ impl Summary {
             sections.extend(self.tables());
         }
         sections.extend(wanted.coverage.then(|| self.coverage()));
+        sections.extend(self.suspicions.paragraphs());
         sections.extend(self.failures.iter().filter_map(|(invariant, failures)| {
             let (seed, ViolationRecord { at_ms, message, replay, .. }) = failures.iter().min_by_key(|(_, violation)| violation.at_ms)?;
             let listed = list(failures.iter().take(LISTED_MAX).map(|(seed, _)| seed.to_string()));
@@ -279,7 +284,10 @@ impl Summary {
             ..
         } = self;
         let passed = seeds - violated - inconclusive;
-        format!("{seeds} seeds: {passed} passed, {violated} violated, {inconclusive} inconclusive")
+        let remark = self.suspicions.remark();
+        format!(
+            "{seeds} seeds: {passed} passed, {violated} violated, {inconclusive} inconclusive{remark}"
+        )
     }
 
     fn tables(&self) -> Vec<String> {

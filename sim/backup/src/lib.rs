@@ -38,7 +38,6 @@ mod world;
 use std::collections::BTreeMap;
 
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::{Subject, Violation};
 use trialog_sim_harness::{Checked, Detail, Plan, Report, SmallWorld, catch_panic};
 
 use world::World;
@@ -57,6 +56,8 @@ const SHORT_TRACE_LINES: usize = 50;
 fn run(plan: &Plan) -> Report {
     let mut world = World::new(plan);
     let outcome = run_actions(&mut world, plan);
+    let at = world.elapsed_ms().unsigned_abs() * (SECOND / 1000);
+    let findings = trialog_sim_harness::findings(plan.strictness, outcome, at);
     Report {
         hash: world.hash.value(),
         last_action: world.action,
@@ -64,12 +65,8 @@ fn run(plan: &Plan) -> Report {
         counts: BTreeMap::from([("points", world.points), ("restores", world.restores)]),
         marks: BTreeMap::new(),
         mattered: world.mutants.mattered(),
-        violation: outcome.err().map(|(invariant, message)| Violation {
-            invariant,
-            at: world.elapsed_ms().unsigned_abs() * (SECOND / 1000),
-            message,
-            subject: Subject::Node,
-        }),
+        violation: findings.violation,
+        suspicion: findings.suspicion,
     }
 }
 

@@ -28,9 +28,9 @@ pub mod text;
 pub mod users;
 mod verdict;
 
-pub use invariant::{Invariant, Violation};
+pub use invariant::{Grade, Invariant, Rule, Violation};
 pub use subject::Subject;
-pub use verdict::Verdict;
+pub use verdict::{Findings, Strictness, Verdict};
 
 /// A message with these fields, and the defaults for all others.
 #[macro_export]

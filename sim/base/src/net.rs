@@ -636,17 +636,6 @@ impl Net {
         std::mem::take(&mut self.lost)
     }
 
-    /// Whether `opener` still uses a connection to `listener` that a middlebox has dropped.
-    #[must_use]
-    pub fn uses_lost(&self, opener: MachineId, listener: MachineId) -> bool {
-        let mut lost = self.lost.iter().filter_map(|conn| self.conns.get(conn));
-        lost.any(|connection| {
-            connection.opener.open
-                && connection.opener.endpoint == Endpoint::Node(opener)
-                && connection.listener.endpoint == Endpoint::Node(listener)
-        })
-    }
-
     /// Stalls this direction until `until`.
     pub fn clog(&mut self, direction: LinkDirection, until: u64) {
         self.clogs.insert(direction, until);

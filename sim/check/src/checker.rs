@@ -24,8 +24,8 @@ use trialog_wire::ids::ConnId;
 use trialog_wire::wire::{ApiKey, Parts, Reader, RequestHeader};
 
 use crate::{
-    compaction, configured, final_read, flushed, groups, log_properties, order, reads, responses,
-    retained, risk, share, single_node, transactions,
+    compaction, final_read, flushed, groups, log_properties, order, reads, responses, retained,
+    risk, share, single_node, transactions,
 };
 
 /// Defines [`Checker`] with a field for each checker, and `notify!`, which calls one method of [`Check`] on each of them in order.
@@ -69,7 +69,6 @@ checkers! {
     coordinators: Coordinators,
     retention: retained::Retention,
     removals: crate::removals::Removals,
-    segment_sizes: configured::SegmentSizes,
     log_properties: log_properties::LogProperties,
     flushes: flushed::Flushes,
     compaction: compaction::Compaction,
@@ -193,7 +192,7 @@ impl Checker {
         notify!(self.on_metadata(image, machines, &mut self.model));
     }
 
-    /// The effects of a step of a node in a cluster are carried out.
+    /// A node in a cluster has made a step, whose metadata is reported, but not yet its responses.
     pub fn step_ended(&mut self, machine: MachineId, machines: &[Machine]) {
         let Some(node) = machines[machine].node() else {
             return;
@@ -267,6 +266,7 @@ impl Checker {
     /// As [`Checker::polled`], for a consumer that continues at `next`.
     pub fn polled_up_to(&mut self, consumer: &str, poll: &Poll, next: i64) {
         self.polled(consumer, poll);
+        (self.model.consumers).note_position(consumer, poll.tp, next, self.model.now);
         let end = poll
             .records
             .last()
@@ -280,17 +280,15 @@ impl Checker {
         notify!(self.on_history_audit(&mut self.model));
     }
 
-    /// Checks the deadlines and the `logs` of one node. Retention can make progress on `open_logs`.
+    /// Checks the deadlines and the disk of one node. Retention can make progress on `open_logs`.
     pub fn audit_node(
         &mut self,
-        logs: &[(usize, String)],
         open_logs: &[(usize, String)],
         checks: Checks,
         view: &NodeView<'_>,
     ) {
         let audit = NodeAudit {
             view,
-            logs,
             open_logs,
             checks,
         };

@@ -76,7 +76,7 @@ impl Flushes {
             {
                 model.violate_of(
                     model.topics.subject_of_dir(&dir, Some(due - 1)),
-                    Invariant::Unsynced,
+                    Invariant::Unsynced.suspected(),
                     format!(
                         "a flush is overdue: {dir} was committed up to {end}, but {why}: {overdue}"
                     ),

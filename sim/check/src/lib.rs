@@ -33,7 +33,6 @@
 // The checkers in the list.
 mod assumptions;
 pub mod compaction;
-mod configured;
 mod final_read;
 mod flushed;
 mod groups;

@@ -10,13 +10,13 @@ use trialog_share::ShareKey;
 use trialog_sim_base::ids::{Bounds, GroupNo, TopicNo, TopicPartition};
 use trialog_sim_base::net::{ClientId, MachineId};
 use trialog_sim_base::records::RecordId;
-use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_base::{Rule, Subject};
 use trialog_sim_check_coordinator::transactions::AbortedTransaction;
 use trialog_sim_machine::Machine;
-use trialog_sim_model::NodeView;
 use trialog_sim_model::coverage::Coverage;
 use trialog_sim_model::lookup::Lookup;
 use trialog_sim_model::observation::Check;
+use trialog_sim_model::{Log, NodeView};
 use trialog_wire::ids::ConnId;
 use trialog_wire::wire::{RegisterBrokerRecord, Str};
 
@@ -30,18 +30,18 @@ impl Checker {
     // A call through `DerefMut` cannot have arguments that borrow the checker or its owner, so these two repeat the model's methods.
 
     /// See [`Model::violate`](trialog_sim_model::Model::violate).
-    pub fn violate(&mut self, invariant: Invariant, message: String) {
-        self.model.violate(invariant, message);
+    pub fn violate(&mut self, rule: impl Into<Rule>, message: String) {
+        self.model.violate(rule, message);
     }
 
     /// See [`Model::violate_of`](trialog_sim_model::Model::violate_of).
     pub fn violate_of(
         &mut self,
         subject: impl Into<Subject>,
-        invariant: Invariant,
+        rule: impl Into<Rule>,
         message: String,
     ) {
-        self.model.violate_of(subject, invariant, message);
+        self.model.violate_of(subject, rule, message);
     }
 
     // Members of consumer groups.
@@ -384,12 +384,21 @@ impl Checker {
         self.responses.audit_topics(node_view, &mut self.model);
     }
 
+    /// The cluster is quiet. Returns whether it must stay so, because it has an expired segment.
+    pub fn awaits_retention(&mut self) -> bool {
+        self.retention.is_awaited(&mut self.model)
+    }
+
     // The cluster.
 
-    /// The run is a scenario, which may request unclean elections. Its replicas are not compared.
-    pub fn exempt_scenario(&mut self) {
-        self.replicas.exempt_scenario();
-        self.removals.exempt_scenario();
+    /// An operator requests an unclean election.
+    pub fn unclean_election_requested(&mut self, log: Log) {
+        self.replicas.unclean_election_requested(log);
+    }
+
+    /// A scenario wipes or restores the disks of `machine`.
+    pub fn disks_destroyed(&mut self, machine: MachineId) {
+        self.replicas.disks_destroyed(machine);
     }
 
     /// The disks of `machine` are destroyed. `image` is the newest metadata. Returns the partitions that need an unclean election.

@@ -28,7 +28,7 @@ use trialog_group::Groups;
 use trialog_metadata::Image;
 use trialog_sim_base::medium::{self, Cursor};
 use trialog_sim_base::net::MachineId;
-use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_base::{Invariant, Rule, Subject};
 use trialog_sim_model::ledger::Obligation;
 use trialog_sim_model::observation::{Check, NodeAudit, PeerRequest, Step};
 use trialog_sim_model::replicas::{ReplicaChange, ReplicaId};
@@ -229,7 +229,7 @@ impl Responses {
         &mut self,
         log: Log,
         offset: i64,
-        invariant: Invariant,
+        rule: impl Into<Rule>,
         message: &str,
         node_view: &NodeView<'_>,
         model: &mut Model,
@@ -237,7 +237,7 @@ impl Responses {
         let name = node_view.name(log);
         model.violate_of(
             model.topics.subject_of_dir(&name, Some(offset)),
-            invariant,
+            rule,
             format!("{name}: {message}"),
         );
     }
@@ -418,6 +418,7 @@ impl Responses {
             self.connection_ends(conn, model);
         }
         self.sessions.remove(&machine);
+        self.fetches.log_starts.retain(|(at, _), _| *at != machine);
         self.memory.remove(&machine);
         self.terms.retain(|(leader, _), _| *leader != machine);
         self.acks.process_ended(machine);

@@ -1,176 +1,97 @@
-//! Checks that records past their retention are deleted within a few retention checks. Like Kafka, a node deletes only entire segments from the
-//! start of the log. The check ignores the last segment. Only the leader must delete records by their age.
+//! Checks that a quiet cluster keeps no segment past its retention.
 //!
-//! Owns the time since which the first segment of each log has been due for deletion.
+//! Faults, load and cleaning passes can all delay a deletion, so none has a deadline while they
+//! last. The audits only note the first segment of each log, if that has expired. Once the clients
+//! have finished, the run waits for each segment that two audits in a row have found.
+//!
+//! Like Kafka, a node deletes only entire segments from the start of the log. The check ignores the
+//! last segment. Only the leader must delete records by their age.
 
 use std::collections::BTreeMap;
 
-use trialog_base::io::{DiskOp, Effect, Name};
-use trialog_coordinator::TraceEvent;
-use trialog_group::Groups;
 use trialog_metadata::Resource;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::clock::is_days_ahead;
+use trialog_sim_base::clock::{SECOND, is_days_ahead};
 use trialog_sim_base::medium;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_model::ledger::{Backlog, Debtor, Obligation};
-use trialog_sim_model::observation::{Check, Checks, NodeAudit, Step};
+use trialog_sim_model::ledger::Debtor;
+use trialog_sim_model::observation::{Check, Checks, NodeAudit};
 use trialog_sim_model::replicas::ReplicaId;
 use trialog_sim_model::{Model, NodeView};
-use trialog_wire::ids::{DirId, Offset, PartitionIndex};
+use trialog_wire::ids::{Offset, PartitionIndex};
 use trialog_wire::wire::batch::BatchHeader;
 
-/// A cleaning pass opens a segment to map it and to clean it. A second pass may begin before the
-/// next retention check.
-const CLEANER_OPENS_PER_SEGMENT: u64 = 4;
+/// A quiet cluster has this long to delete a segment, in addition to three retention checks.
+const QUIET_TIMEOUT: u64 = 30 * SECOND;
+/// A run does not wait for retention checks that take longer.
+const CHECKS_TIME_MAX: u64 = 180 * SECOND;
 
 /// The checker of retention.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Retention {
     /// For each machine and log: its first segment, if that has expired.
     segments: BTreeMap<MachineId, BTreeMap<String, Expired>>,
-    /// The names with which each process has opened its directories.
-    dirs: BTreeMap<MachineId, BTreeMap<DirId, Name>>,
+    has_timed_out: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Expired {
-    replica: ReplicaId,
-    base: i64,
-    since: u64,
-    /// Retention waits for a cleaning pass in its log, as in Kafka
-    /// (`LogCleanerManager.deletableLogs`).
-    cleaning: Backlog,
-    /// It goes only after a write: it is below the start of a tiered log, which must be checkpointed,
-    /// or a truncation of its log must be recorded.
-    needs_space: bool,
-    /// It goes once its copy is verified or repaired, but the node has lost contact with the metadata
-    /// quorum and lacks some of its commits.
-    awaits_metadata: bool,
-    /// A full disk has caused that until this time. Kafka exits if it cannot write its metadata log.
-    metadata_blocked_until: u64,
+    /// Its replica and its base offset.
+    segment: (ReplicaId, i64),
+    /// How long its node may take for three retention checks.
+    checks_time: u64,
+    /// Two audits have found it.
+    is_lasting: bool,
+    awaited_since: Option<u64>,
 }
 
 impl Check for Retention {
-    fn on_step(
-        &mut self,
-        step: &Step<'_>,
-        effects: &[Effect],
-        _: &mut Vec<TraceEvent<Groups>>,
-        _: &mut Model,
-    ) {
-        for effect in effects {
-            if let Effect::Disk { op, .. } = effect {
-                self.disk_op_issued(step.machine, op, step.now);
-            }
-        }
-    }
-
     fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
         self.segments.remove(&machine);
-        self.dirs.remove(&machine);
-    }
-
-    fn on_clock_jump(&mut self, _: &mut Model) {
-        self.segments.clear();
     }
 
     fn on_node_audit(&mut self, audit: &NodeAudit<'_>, model: &mut Model) {
-        self.audit_retention(audit.open_logs, audit.checks, audit.view, model);
-    }
-}
-
-impl Expired {
-    fn deletion(&self, machine: MachineId, dir: &str, checks: Checks, model: &Model) -> Obligation {
-        let mut deletion = Debtor::Cluster
-            .owes_since(self.since)
-            .within(checks.initial_delay)
-            .within(checks.every.saturating_mul(3))
-            .excused_until(self.cleaning.fell_at(), "a cleaning pass");
-        if self.needs_space {
-            deletion = deletion.needing_space_on(machine);
-        }
-        // A replica first looks for the segment's copy, and replaces a lost one, which takes
-        // commits of the remote metadata.
-        if self.base < model.tiers.copied_end(dir) {
-            deletion = deletion.needing_store().excused_until(
-                model.tiers.metadata_backlog_at,
-                "a falling backlog of remote metadata",
-            );
-            deletion = deletion.excused_until(
-                model.tiers.metadata_stalled_at,
-                "a stalled commit of the remote metadata",
-            );
-            deletion = deletion.excused_until(
-                self.metadata_blocked_until,
-                "a full disk that stopped the node's metadata",
-            );
-        }
-        deletion
+        let NodeAudit { view, checks, .. } = *audit;
+        let checks_time = (checks.every.saturating_mul(3)).saturating_add(checks.initial_delay);
+        let before = self.segments.remove(&view.machine).unwrap_or_default();
+        let logs = audit.open_logs.iter();
+        let expired = logs.filter_map(|(root, dir)| {
+            let segment = Self::due_segment((*root, dir), checks, view, model)?;
+            let known = before.get(dir).filter(|known| known.segment == segment);
+            let expired = Expired {
+                segment,
+                checks_time,
+                is_lasting: known.is_some(),
+                awaited_since: known.and_then(|known| known.awaited_since),
+            };
+            (checks_time <= CHECKS_TIME_MAX).then(|| (dir.clone(), expired))
+        });
+        self.segments.insert(view.machine, expired.collect());
     }
 }
 
 impl Retention {
-    /// Follows the cleaner, which alone opens files in the background.
-    pub(crate) fn disk_op_issued(&mut self, machine: MachineId, op: &DiskOp, now: u64) {
-        if let DiskOp::MakeDir { name, dir, .. } | DiskOp::OpenDir { name, dir, .. } = op {
-            self.dirs
-                .entry(machine)
-                .or_default()
-                .insert(*dir, name.clone());
-        } else if let DiskOp::Open { dir, file, .. } = op
-            && file.is_background()
-            && let Some(name) = self.dirs.get(&machine).and_then(|dirs| dirs.get(dir))
-            && let Some(segments) = self.segments.get_mut(&machine)
-            && let Some(expired) = segments.get_mut(log_of(name.as_str()))
-        {
-            expired.cleaning.decrement(now);
-        }
-    }
-
-    /// Checks that no first segment has been due for deletion for more than three retention checks.
-    fn audit_retention(
-        &mut self,
-        dirs: &[(usize, String)],
-        checks: Checks,
-        node_view: &NodeView<'_>,
-        model: &mut Model,
-    ) {
-        let before = self.segments.remove(&node_view.machine).unwrap_or_default();
-        let mut due = BTreeMap::new();
-        for (root, dir) in dirs {
-            let Some(mut expired) = Self::due_segment((*root, dir), checks, node_view, model)
-            else {
-                continue;
-            };
-            if let Some(known) = before
-                .get(dir)
-                .filter(|known| (known.replica, known.base) == (expired.replica, expired.base))
-            {
-                expired.since = known.since;
-                expired.cleaning = known.cleaning;
-                expired.needs_space |= known.needs_space;
-                expired.metadata_blocked_until = if known.awaits_metadata || expired.awaits_metadata
-                {
-                    model.ledger.full_until(node_view.machine)
-                } else {
-                    known.metadata_blocked_until
-                };
-            }
-            due.insert(dir.clone(), expired);
-            let deletion = expired.deletion(node_view.machine, dir, checks, model);
-            if let Some(overdue) = model.overdue(deletion) {
-                let (node, base) = (node_view.machine + 1, expired.base);
-                model.violate_of(
-                    model.topics.subject_of_dir(dir, None),
-                    Invariant::Retained,
-                    format!(
-                        "node {node} has not deleted the expired segment {base} of {dir}: {overdue}"
-                    ),
-                );
+    /// Whether a quiet cluster still has time to delete an expired segment.
+    pub(crate) fn is_awaited(&mut self, model: &mut Model) -> bool {
+        let mut is_awaited = false;
+        for (machine, logs) in &mut self.segments {
+            for (dir, expired) in logs.iter_mut().filter(|(_, expired)| expired.is_lasting) {
+                is_awaited = true;
+                let since = *expired.awaited_since.get_or_insert(model.now);
+                let deletion = Debtor::Survivors { chains: 1 }.owes_since(since);
+                let timeout = QUIET_TIMEOUT + expired.checks_time;
+                if let Some(overdue) = model.overdue(deletion.within(timeout)) {
+                    let (node, (_, base)) = (machine + 1, expired.segment);
+                    let message = format!(
+                        "node {node} has not deleted the expired segment {base} of {dir}, although the cluster is quiet: {overdue}"
+                    );
+                    let subject = model.topics.subject_of_dir(dir, None);
+                    model.violate_of(subject, Invariant::Retained, message);
+                    self.has_timed_out = true;
+                }
             }
         }
-        self.segments.insert(node_view.machine, due);
+        is_awaited && !self.has_timed_out
     }
 
     fn due_segment(
@@ -178,7 +99,7 @@ impl Retention {
         checks: Checks,
         node_view: &NodeView<'_>,
         model: &Model,
-    ) -> Option<Expired> {
+    ) -> Option<(ReplicaId, i64)> {
         let (name, index) = dir.rsplit_once('-')?;
         let topic = node_view.image.topics.id(name)?;
         let properties = if model.tiers.toggled.contains(name) {
@@ -209,8 +130,6 @@ impl Retention {
         if replica.is_some_and(|replica| replica.high_watermark().0 < *end) {
             return None;
         }
-        let mut needs_space = replica.is_some_and(|replica| replica.is_truncating());
-        let mut awaits_metadata = false;
         let log = node_view.node().zip(replica);
         let view = log.and_then(|(node, replica)| node.store().view(replica.log));
         let mut is_last_copy = view.as_ref().is_none_or(|view| view.log_start.0 < *end);
@@ -219,7 +138,6 @@ impl Retention {
             .is_some_and(|view| view.config.retention_from_arrival);
         if is_tiered {
             let view = view?;
-            needs_space |= *end <= view.log_start.0;
             let brokers = [
                 Resource::broker(node_view.node()?.config().node_id()),
                 Resource::all_brokers(),
@@ -236,9 +154,6 @@ impl Retention {
             };
             if *end <= view.copied_end.0 {
                 is_last_copy = false;
-                let now = node_view.machines[node_view.machine].clock.now(model.now);
-                awaits_metadata = node_view.image.offset < node_view.newest.offset
-                    && !node_view.node()?.quorum().is_current(now.mono);
                 (age, size) = (
                     local("local.retention.ms").or(age),
                     local("local.retention.bytes").or(size),
@@ -277,24 +192,8 @@ impl Retention {
             age >= 0 && newest.is_some_and(|newest| checks.wall_ms - newest > age)
         }) && (is_leader || !is_last_copy);
         let replica = model.replicas().held_by(machine, node_view.log_named(dir)?);
-        (is_too_large || is_old).then(|| Expired {
-            replica,
-            base: *base,
-            since: model.now,
-            cleaning: Backlog::new(CLEANER_OPENS_PER_SEGMENT * segments.len() as u64),
-            needs_space,
-            awaits_metadata,
-            metadata_blocked_until: 0,
-        })
+        (is_too_large || is_old).then_some((replica, *base))
     }
-}
-
-/// The log in a directory. One that has moved was opened as `<log>.<id>-future`.
-pub(crate) fn log_of(dir: &str) -> &str {
-    let moved = dir
-        .strip_suffix("-future")
-        .and_then(|name| name.rsplit_once('.'));
-    moved.map_or(dir, |(log, _)| log)
 }
 
 /// The timestamp of the last entry of a time index. An entry is a timestamp and a relative offset.

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::ToClient;
 use trialog_sim_base::text::plain;
+use trialog_sim_base::{Grade, Invariant};
 use trialog_wire::wire::{
     self, ApiKey, ApiVersionsRequest, ErrorCode, FrameDecoder, Request, decode_response,
     request_frame,
@@ -279,7 +279,7 @@ impl<T> Session<T> {
             Ok((_, body)) => Some(body),
             Err(error) => {
                 cx.checker.violate(
-                    Invariant::Protocol,
+                    Invariant::Protocol.graded(Grade::Harm),
                     format!(
                         "the response to {} v{version} cannot be decoded: {error}",
                         R::API.name()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use trialog_base::io::{Effect, Input, Parts};
 use trialog_coordinator::TraceEvent;
 use trialog_group::Groups;
-use trialog_sim_base::Invariant;
+use trialog_sim_base::Rule;
 use trialog_sim_base::net::{ClientId, MachineId, ToClient};
 use trialog_wire::ids::ConnId;
 use trialog_wire::wire::ApiKey;
@@ -36,7 +36,7 @@ pub trait Host: Sized + Debug + 'static {
     type Plan;
 
     /// The environment has found a bug, such as a panic of a node.
-    fn violate(&mut self, invariant: Invariant, message: String);
+    fn violate(&mut self, rule: impl Into<Rule>, message: String);
 
     /// An event arrives at the client's end of a connection.
     fn on_client_event(env: &mut Env<Self>, client: ClientId, conn: ConnId, event: ToClient);
@@ -65,11 +65,11 @@ pub trait Host: Sized + Debug + 'static {
     ) {
     }
 
+    /// The events of a step are reported, and its effects come next. One of them may end the process.
+    fn before_effects(env: &mut Env<Self>, machine: MachineId) {}
+
     /// A node sends a frame.
     fn on_send(env: &mut Env<Self>, machine: MachineId, conn: ConnId, parts: &Parts) {}
-
-    /// The effects of a step are carried out.
-    fn after_effects(env: &mut Env<Self>, machine: MachineId) {}
 
     /// A node pauses a connection for `delay` on its own clock.
     fn on_throttle(&mut self, conn: ConnId, delay: Duration) {}

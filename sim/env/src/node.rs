@@ -47,6 +47,9 @@ impl<H: Host> Env<H> {
         for event in effects.events.drain(..) {
             self.node_event(machine, &event);
         }
+        if stepped.is_ok() {
+            H::before_effects(self, machine);
+        }
         for effect in effects.effects.drain(..) {
             self.roll.effect(&effect);
             self.carry_out(machine, effect);
@@ -54,7 +57,6 @@ impl<H: Host> Env<H> {
         self.effects = effects;
         match stepped {
             Ok(()) => {
-                H::after_effects(self, machine);
                 self.schedule_wakeup(machine);
                 self.signal(machine, Signal::Stepped);
             }
@@ -227,7 +229,7 @@ impl<H: Host> Env<H> {
             let message = format!(
                 "node {node} cannot connect: it gives up after {timeout_ms} ms, but its DNS lookups take {lookup_ms} ms and socket.connection.setup.timeout.ms allows {configured_ms} ms"
             );
-            self.host.violate(Invariant::Progress, message);
+            self.host.violate(Invariant::Progress.suspected(), message);
         }
     }
 

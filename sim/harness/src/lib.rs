@@ -13,7 +13,7 @@ mod shrink;
 use std::collections::BTreeMap;
 
 use trialog_base::mark::MarkId as Mark;
-use trialog_sim_base::{Verdict, Violation};
+use trialog_sim_base::{Findings, Strictness, Subject, Verdict, Violation};
 
 pub use chunks::{chunk_limits, drawn_sizes};
 pub use plan::{ActionSet, Plan, enabled_actions};
@@ -56,8 +56,10 @@ pub struct Report {
     pub marks: BTreeMap<Mark, u64>,
     /// How often the mutant changed what the component did.
     pub mattered: u64,
-    /// The first violation.
+    /// The first violation that fails the run.
     pub violation: Option<Violation>,
+    /// The first suspicion of a lenient run.
+    pub suspicion: Option<Violation>,
 }
 
 impl Report {
@@ -73,6 +75,13 @@ impl Report {
 
 /// A result whose error is a violated invariant, with its message.
 pub type Checked<T = ()> = Result<T, (Invariant, String)>;
+
+/// The findings of a run that has ended with `outcome` at the simulated time `at`.
+#[must_use]
+pub fn findings(strictness: Strictness, outcome: Checked, at: u64) -> Findings {
+    let violation = |(invariant, message)| Violation::new(invariant, at, Subject::Node, message);
+    Findings::of(strictness, outcome.err().map(violation))
+}
 
 /// Returns a violation of the invariant unless the condition holds.
 #[macro_export]

@@ -5,6 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use trialog_base::mutant::MutantId as Mutant;
+use trialog_sim_base::Strictness;
 use trialog_sim_base::choice::Draws;
 
 /// Everything that determines a run.
@@ -16,16 +17,19 @@ pub struct Plan {
     pub mutant: Option<Mutant>,
     /// The actions that run; `None` for all.
     pub actions: Option<ActionSet>,
+    /// Whether a suspicion fails the run. Only the replication world goes on after one.
+    pub strictness: Strictness,
 }
 
 impl Plan {
-    /// The plan with all actions of the seed.
+    /// The strict plan with all actions of the seed.
     #[must_use]
     pub fn new(seed: u64, mutant: Option<Mutant>) -> Plan {
         Plan {
             seed,
             mutant,
             actions: None,
+            strictness: Strictness::Strict,
         }
     }
 

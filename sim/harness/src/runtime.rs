@@ -14,7 +14,7 @@ use trialog_base::time::{Instant, Now, WallMs};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::hash::RollingHash;
-use trialog_sim_base::{Invariant, Subject, Violation};
+use trialog_sim_base::{Invariant, Strictness};
 use trialog_sim_trace::{Note, Subjects};
 
 use crate::{Checked, Detail, Plan, Report};
@@ -30,6 +30,7 @@ pub struct Runtime {
     action: u16,
     rng: Rng,
     mutants: Mutants,
+    strictness: Strictness,
     chunks: ChunkLimits,
     hash: RollingHash,
     marks: BTreeMap<Mark, u64>,
@@ -49,6 +50,7 @@ impl Runtime {
             now: Instant(0),
             action: 0,
             mutants: plan.mutant.map_or(Mutants::NONE, Mutants::only),
+            strictness: plan.strictness,
             chunks: crate::chunk_limits(plan.seed),
             hash: RollingHash::new(),
             marks: BTreeMap::new(),
@@ -166,6 +168,7 @@ impl Runtime {
         operations: u64,
         counts: &[(&'static str, u64)],
     ) -> (Report, Vec<String>) {
+        let findings = crate::findings(self.strictness, outcome, self.now.0);
         let report = Report {
             hash: self.hash.value(),
             last_action: self.action,
@@ -173,12 +176,8 @@ impl Runtime {
             counts: counts.iter().copied().collect(),
             marks: self.marks,
             mattered: self.mutants.mattered(),
-            violation: outcome.err().map(|(invariant, message)| Violation {
-                invariant,
-                at: self.now.0,
-                message,
-                subject: Subject::Node,
-            }),
+            violation: findings.violation,
+            suspicion: findings.suspicion,
         };
         let is_brief = self.detail == Some(Detail::Decisions);
         let violation = report.violation.as_ref().filter(|_| is_brief);

@@ -1,6 +1,6 @@
 //! Collects what the environment has for the program outside.
 
-use trialog_sim_base::Invariant;
+use trialog_sim_base::Rule;
 use trialog_sim_base::net::{ClientId, ToClient};
 use trialog_sim_env::Host;
 use trialog_sim_env::inject::FaultHost;
@@ -19,7 +19,7 @@ pub struct External {
 impl Host for External {
     type Plan = ();
 
-    fn violate(&mut self, _: Invariant, message: String) {
+    fn violate(&mut self, _: impl Into<Rule>, message: String) {
         self.failure.get_or_insert(message);
     }
 

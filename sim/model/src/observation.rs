@@ -20,6 +20,9 @@ use crate::{Model, NodeView};
 /// A checker: private state, and rules that it applies to the observations that it needs.
 ///
 /// It reports a violation to the [`Model`]. Checkers share nothing else, and never call each other.
+///
+/// A step is reported in this order: its input, its effects, the new metadata, the changed replicas,
+/// its end, and then its responses. So a response is checked against all that its step has changed.
 #[expect(
     unused_variables,
     reason = "the parameter names document the observations"
@@ -79,7 +82,7 @@ pub trait Check {
     /// In a cluster: a step has changed a replica.
     fn on_replica_change(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {}
 
-    /// In a cluster: the effects of a step are carried out, and its changes are reported.
+    /// In a cluster: all changes of a step are reported. Its responses follow.
     fn on_step_end(&mut self, machine: MachineId, node: &Node, model: &mut Model) {}
 
     /// A connection has closed, so its requests in flight get no response.
@@ -142,8 +145,6 @@ pub struct PeerRequest<'a> {
 pub struct NodeAudit<'a> {
     /// The node.
     pub view: &'a NodeView<'a>,
-    /// All of its logs.
-    pub logs: &'a [(usize, String)],
     /// The logs on which retention can make progress.
     pub open_logs: &'a [(usize, String)],
     /// Its schedule of retention checks.

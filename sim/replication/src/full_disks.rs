@@ -51,7 +51,7 @@ impl World {
                 node_id(broker),
                 REPORT_TIMEOUT / SECOND
             );
-            model.violate_of(tp, Invariant::Progress, message);
+            model.violate_of(tp, Invariant::Progress.suspected(), message);
         }
         self.recover()
     }

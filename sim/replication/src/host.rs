@@ -6,7 +6,7 @@ use trialog_base::io::{Effect, Input, Parts};
 use trialog_coordinator::TraceEvent;
 use trialog_extension::balance::State;
 use trialog_group::Groups;
-use trialog_sim_base::Invariant;
+use trialog_sim_base::Rule;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role};
 use trialog_sim_check_cluster::{
@@ -82,8 +82,8 @@ impl FaultHost for Observer {}
 impl Host for Observer {
     type Plan = ();
 
-    fn violate(&mut self, invariant: Invariant, message: String) {
-        self.model.violate(invariant, message);
+    fn violate(&mut self, rule: impl Into<Rule>, message: String) {
+        self.model.violate(rule, message);
     }
 
     fn on_client_event(_: &mut Env, _: ClientId, _: ConnId, _: ToClient) {
@@ -169,7 +169,7 @@ impl Host for Observer {
         }
     }
 
-    fn after_effects(env: &mut Env, machine: MachineId) {
+    fn before_effects(env: &mut Env, machine: MachineId) {
         let (machines, host) = (&env.machines, &mut env.host);
         let Some(node) = machines[machine].node() else {
             return;

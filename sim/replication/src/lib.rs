@@ -87,6 +87,7 @@ fn run_workloads(plan: &Plan, mut run: impl FnMut(&mut World) -> Report) -> Repo
         return writes;
     }
     let mut report = run(&mut World::new(plan, Workload::Import));
+    report.suspicion = writes.suspicion.or(report.suspicion);
     report.hash ^= writes.hash;
     report.operations += writes.operations;
     report.mattered += writes.mattered;

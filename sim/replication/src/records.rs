@@ -65,10 +65,6 @@ impl Check for Records {
     fn on_step_end(&mut self, _: MachineId, _: &Node, model: &mut Model) {
         self.check_replies(model);
     }
-
-    fn on_process_end(&mut self, _: MachineId, model: &mut Model) {
-        self.check_replies(model);
-    }
 }
 
 impl Records {

@@ -75,7 +75,7 @@ impl World {
                 model.label(tp),
                 node_id(follower)
             );
-            model.violate_of(tp, Invariant::Progress, message);
+            model.violate_of(tp, Invariant::Progress.suspected(), message);
         }
         Some(())
     }

@@ -90,8 +90,10 @@ impl World {
             replica.is_read_only().then(|| replica.high_watermark())
         })?;
         let tp = topic_partition(self.partition);
-        let problem = if served < committed {
-            format!("serves the offsets below {served}, although it had committed {committed}")
+        let (rule, problem) = if served < committed {
+            let problem =
+                format!("serves the offsets below {served}, although it had committed {committed}");
+            (Invariant::Progress.into(), problem)
         } else {
             self.elect_uncleanly(leader)?;
             if self
@@ -100,12 +102,13 @@ impl World {
             {
                 return self.recover();
             }
-            "still waits after an unclean election".to_owned()
+            let problem = "still waits after an unclean election".to_owned();
+            (Invariant::Progress.suspected(), problem)
         };
         let model = &mut self.env.host.model;
         let message = format!("{}: its restarted leader {problem}", model.label(tp));
-        model.violate_of(tp, Invariant::Progress, message);
-        None
+        model.violate_of(tp, rule, message);
+        self.recover()
     }
 
     /// Gets all replicas in sync, if no broker is dead. Returns the leader and a follower.

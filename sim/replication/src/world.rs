@@ -73,6 +73,7 @@ impl World {
         }
         let (mut host, topic) = (Observer::default(), topic_name(0));
         host.imports = (workload == Workload::Import).then(|| Imports::new(plan.seed));
+        host.model.set_strictness(plan.strictness);
         host.model.voters = VoterHistory::new(&machines);
         host.model.topics.creating(
             0,
@@ -206,6 +207,7 @@ impl World {
                 .map(|machine| machine.mutants().mattered())
                 .sum(),
             violation: env.host.model.violation().cloned(),
+            suspicion: env.host.model.suspicion().cloned(),
         }
     }
 }

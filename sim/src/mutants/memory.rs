@@ -47,7 +47,7 @@ bank! {
     QueueTailBehindBacklog: on 3 [Memory],
 
     /// Every short response to a client without a session begins with the same partition.
-    StarveLastPartitions: on 1 [Memory],
+    StarveLastPartitions: on 1 [Late],
 
     /// A fetch whose wait for memory expires succeeds without records. brod then skips one.
     SucceedEmptyWithoutMemory: on 1 [Protocol, Progress],
@@ -59,10 +59,10 @@ bank! {
     AwaitMinBytesDespiteBacklog: on 1 [Late],
 
     /// A batch that exceeds the memory of its fetch is never returned.
-    OmitBatchAboveGrant: on 1 [Late, Progress],
+    OmitBatchAboveGrant: on 1 [Late, Progress, Protocol],
 
     /// A fetch does not read again after it has found a batch that exceeds its reservation.
-    OmitLargeBatchOnDisk: on 1 [Late, Progress],
+    OmitLargeBatchOnDisk: on 1 [Late, Progress, Protocol],
 
 
     /// Free memory goes to the request that has waited least.

@@ -46,7 +46,7 @@ bank! {
     IgnoreClientRack: on 3 [Protocol],
 
     /// Followers that serve consumers learn a new high watermark only with their next records or timeout.
-    DelayFollowerHighWatermark: on 3 [Late],
+    DelayFollowerHighWatermark: on 3 [Late, Protocol],
 
     /// A broker's heartbeats omit its cordoned directories.
     HideCordons: on 3 [Assignment],

@@ -94,7 +94,7 @@ bank! {
     DeleteOnIsrOnly: on 3 [Undeleted],
 
     /// An append does not wake the waiting fetches of followers. Each `acks=all` write takes up to `replica.fetch.wait.max.ms` longer.
-    SkipFollowerWakeup: on 3 [Late],
+    SkipFollowerWakeup: on 3 [Late, Protocol],
 
 
     /// A leader does not notice that a late fetch has set a follower's log start back. That

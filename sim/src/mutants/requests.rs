@@ -24,7 +24,7 @@ bank! {
     ListLogEnd: on 1 [Unsynced],
 
     /// A follower learns a high watermark only after a second long poll. If it is elected meanwhile, consumers see an earlier end.
-    ReportHighWatermarkOneFetchLate: on 3 [Late],
+    ReportHighWatermarkOneFetchLate: on 3 [Late, Protocol],
 
     /// Metadata lists no broker while all are fenced. librdkafka may never connect again.
     ListNoBroker: on 3 [Protocol],
@@ -40,19 +40,19 @@ bank! {
 
     /// A fetch session does not revisit a partition that did not fit into a response, until its next append. The consumer waits for records
     /// that are available.
-    ForgetUnserved: on 1 [Late],
+    ForgetUnserved: on 1 [Late, Protocol],
 
     /// A delayed fetch in a session does not wake for a partition that had no data when it arrived, and later fetches skip it too. The consumer
     /// misses a record until the next one is written.
-    SleepThroughQuietPartition: on 1 [Late],
+    SleepThroughQuietPartition: on 1 [Late, Protocol],
 
     /// A fetch session skips a partition whose consumer is at the last reported high watermark, although the partition has changed
     /// since. The consumer misses records until the next ones are written.
-    SkipChangedPartition: on 1 [Late],
+    SkipChangedPartition: on 1 [Late, Protocol],
 
     /// A throttled fetch marks the changed partitions of its session as reported, although its response is empty. The consumer misses
     /// their records until the next ones are written.
-    ForgetThrottledPartitions: on 1 [Late],
+    ForgetThrottledPartitions: on 1 [Late, Protocol],
 
     /// A follower gets no fetch session while consumers fill the slots, so each of its fetches names all its partitions (KIP-227).
     NoFollowerPrecedence: on 3 []

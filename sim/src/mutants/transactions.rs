@@ -25,7 +25,7 @@ bank! {
     TrustEarlierStability: on 1 [Atomicity],
 
     /// A `read_committed` fetch that waits behind an open transaction is not woken when that transaction ends.
-    SleepThroughMarker: on 3 [Late],
+    SleepThroughMarker: on 3 [Late, Protocol],
 
     /// The coordinator sends the markers of a completed transaction again, and they end the next one. (KAFKA-10080.)
     CompleteTransactionTwice: on 1 [Atomicity, ExactlyOnce, TransactionModel],

@@ -111,6 +111,9 @@ pub struct Plan {
     /// Conditions that must hold besides the invariants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expect: Option<Expect>,
+    /// A suspicion fails the run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub strict: bool,
     /// The number of nodes.
     pub nodes: usize,
     /// The length of the first phase, in which faults are injected at fixed times.

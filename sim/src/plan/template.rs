@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_core::mutant::{self, Mutant};
+use trialog_sim_base::Strictness;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::{Family, Fault};
 use trialog_sim_base::text::{self, Nanos};
@@ -15,7 +16,7 @@ use super::{
 };
 
 /// The top-level fields of a plan file.
-const FIELDS: [&str; 18] = [
+const FIELDS: [&str; 19] = [
     "description",
     "nodes",
     "duration",
@@ -25,6 +26,7 @@ const FIELDS: [&str; 18] = [
     "clients",
     "faults",
     "expect",
+    "strict",
     "cluster",
     "disk_usage_percent",
     "skips_self_checks",
@@ -49,6 +51,8 @@ pub struct Template {
     pub mutant: Option<Mutant>,
     /// Conditions that must hold besides the invariants.
     pub expect: Option<Expect>,
+    /// A lenient template still draws strict plans from a file that says so.
+    pub strictness: Strictness,
     /// A complete broker configuration: properties that it omits keep their defaults.
     pub config: Option<Properties>,
     /// Single broker properties, and `acks` for the producers.
@@ -114,6 +118,8 @@ impl Template {
                 .transpose()
                 .map_err(|why| root.get("mutant").error(why))?),
             expect: self.expect.or(root.get("expect").read()?),
+            strict: root.get("strict").read()?.unwrap_or(false)
+                || self.strictness == Strictness::Strict,
             nodes: cx.nodes,
             duration: self.duration()?,
             faults: Vec::new(),

@@ -16,7 +16,7 @@
 //!    they do not wait for a client to notice a loss: after each step, `sim/check/cluster/replicas`
 //!    checks that the logs agree, and that every ISR member and eligible leader replica has synced
 //!    all committed records.
-//! 5. After a violation, the plan runs again under `sim/tracer`, which derives typed events
+//! 5. After a failure, the plan runs again under `sim/tracer`, which derives typed events
 //!    from the nodes' inputs, effects and state. The explanation, the report and the replay filters
 //!    read only these events. Code that commits, deletes, truncates, skips or elects calls
 //!    `decision!`, and explanations show it with no change in `sim`.
@@ -32,7 +32,7 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::hardware::draw_link;
 use trialog_sim_base::net::Net;
-use trialog_sim_base::{Invariant, Verdict};
+use trialog_sim_base::{Invariant, Strictness, Verdict};
 use trialog_sim_env::Stage;
 use trialog_sim_machine::{Incarnation, Machine};
 use trialog_sim_trace::Trace;
@@ -89,8 +89,11 @@ impl World {
         if let Some(metadata) = plan.old_logs.metadata {
             metadata.install(&mut machines);
         }
-        let host = Simulation::new(&machines);
-        let mut env = Env::new(plan.seed, machines, net, host, actors::all());
+        let mut host = Simulation::new(&machines);
+        host.checker
+            .set_strictness(Strictness::of_flag(plan.strict));
+        let actors = actors::all(&machines);
+        let mut env = Env::new(plan.seed, machines, net, host, actors);
         env.racks = (0..plan.nodes)
             .filter_map(|at| plan.cluster.rack_of(at))
             .collect();
@@ -138,7 +141,7 @@ impl World {
         self.env.queue.next_time()
     }
 
-    /// Whether the run has completed its last phase, violated an invariant, or reached [`RunOptions::stop_at`].
+    /// Whether the run has completed its last phase, failed, or reached [`RunOptions::stop_at`].
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.env.stage == Stage::Over
@@ -241,6 +244,7 @@ impl World {
             live: env.stage == Stage::Over,
             verdict: Verdict::Violated,
             violation,
+            suspicion: env.host.checker.suspicion().cloned(),
         };
         if report.violation.is_none() {
             report.verdict = match report.lacking().is_empty() {

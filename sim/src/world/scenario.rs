@@ -20,8 +20,9 @@ use trialog_sim_base::hardware::{Hardware, Pace};
 use trialog_sim_base::net::{ClientId, Link, MachineId, Net, Outcome};
 use trialog_sim_client::Client;
 use trialog_sim_client::caller::{Call, Caller};
-use trialog_sim_env::Event;
+use trialog_sim_env::{Event, newest};
 use trialog_sim_machine::{Failing, Identity, Machine, Target};
+use trialog_sim_model::Log;
 use trialog_wire::ids::ConnId;
 
 use super::host::Simulation;
@@ -122,11 +123,11 @@ impl Runner {
         };
         let net = Net::new(names, vec![link; SLOTS]);
         let host = Simulation::new(&machines);
+        let actors = super::actors::all(&machines);
         let mut runner = Runner {
-            env: Env::new(0, machines, net, host, super::actors::all()),
+            env: Env::new(0, machines, net, host, actors),
             unread: VecDeque::new(),
         };
-        runner.env.host.checker.exempt_scenario();
         for id in [CALLER, OTHER] {
             clients::add(&mut runner.env, id, Box::new(Caller::new()));
         }
@@ -204,9 +205,30 @@ impl Runner {
             };
             self.send_to(who, machine)?;
         }
+        self.report_to_checkers(&call);
         self.caller(who).call(call);
         clients::wake(&mut self.env, who, 0);
         Ok(())
+    }
+
+    /// Reports the calls with which an operator gives up records.
+    fn report_to_checkers(&mut self, call: &Call) {
+        let checker = &mut self.env.host.checker;
+        if let Call::Elect {
+            tp: (topic, index),
+            unclean: true,
+        } = call
+            && let Some(topic) = newest(&self.env.machines).and_then(|image| image.topics.id(topic))
+        {
+            let index = *index;
+            checker.unclean_election_requested(Log { topic, index });
+        } else if let Call::Configure(topic, configs) = call
+            && configs.iter().any(|(name, value)| {
+                name == "remote.storage.enable" && value.as_deref() == Some("false")
+            })
+        {
+            checker.tiering_toggled(topic, configs.clone());
+        }
     }
 
     /// The response to the other caller's last call.

@@ -70,7 +70,6 @@ mod world;
 
 use std::collections::BTreeMap;
 
-use trialog_sim_base::{Subject, Violation};
 use trialog_sim_harness::{Checked, Detail, Plan, Report, SmallWorld, require};
 use trialog_sim_trace::Subjects;
 
@@ -94,6 +93,8 @@ fn run(plan: &Plan) -> Report {
     let mut world = World::new(plan.seed, plan.mutant);
     let forks = plan.mutant.map_or(Forks::Everywhere, |_| Forks::NearMutant);
     let outcome = world.run(plan, forks);
+    let at = world.process.now.mono.0;
+    let findings = trialog_sim_harness::findings(plan.strictness, outcome, at);
     Report {
         hash: world.process.hash.value(),
         last_action: world.crashes.action,
@@ -103,12 +104,8 @@ fn run(plan: &Plan) -> Report {
             ("recoveries", world.process.starts - 1),
         ]),
         mattered: world.process.mutants.mattered() + world.crashes.mattered_in_forks,
-        violation: outcome.err().map(|(invariant, message)| Violation {
-            invariant,
-            at: world.process.now.mono.0,
-            message,
-            subject: Subject::Node,
-        }),
+        violation: findings.violation,
+        suspicion: findings.suspicion,
         marks: world.process.marks,
     }
 }

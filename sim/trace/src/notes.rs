@@ -174,12 +174,7 @@ mod tests {
     }
 
     fn explain(subjects: &Subjects, notes: &[Note], message: &str) -> String {
-        let violation = Violation {
-            invariant: Invariant::Lost,
-            at: 0,
-            message: message.to_owned(),
-            subject: Subject::Node,
-        };
+        let violation = Violation::new(Invariant::Lost, 0, Subject::Node, message.to_owned());
         subjects.explain(notes, Some(&violation)).join("\n")
     }
 

@@ -153,3 +153,33 @@ fn the_scheduler_world_passes_and_finds_a_starvation_and_its_other_mutants() {
         "{trace}"
     );
 }
+
+#[test]
+fn a_suspicion_fails_only_a_strict_run_and_its_replay_says_so() {
+    let home = Home::new();
+    let run = |code, line: &str| home.run(code, &format!("export TRIALOG_SIM_STRICT=0; {line}"));
+    let nodes = "sim run --seed 3 --duration 5s --mutant ForgetFetchSession --out runs";
+    let small = "sim scheduler --seeds 1..5 --mutant IgnoreWriteWindow";
+    let soak = "sim soak --for 0s --first-seed 1 --worlds scheduler --mutant IgnoreWriteWindow";
+    for command in [nodes, "sim merge runs", small, soak] {
+        let (out, _) = run(0, &format!("trialog {command}"));
+        assert!(out.ends_with(" with a suspicion\n"), "{out}");
+        let (_, paragraph) = out.split_once("suspicion of ").expect(&out);
+        let (_, replay) = paragraph.split_once("replay with: ").expect(&out);
+        let replay = replay.lines().next().expect("a command");
+        assert!(replay.ends_with(" --strict"), "{replay}");
+        run(1, replay);
+    }
+
+    let (lenient, _) = run(0, &format!("trialog {nodes} --json"));
+    let (strict, _) = run(1, &format!("trialog {nodes} --json --strict"));
+    let [lenient, strict] = [lenient, strict].map(|out| out.parse::<Value>().expect("JSON"));
+    assert_eq!(lenient["verdict"], "passed");
+    assert_eq!(strict["violation"]["grade"], "suspicion");
+    for field in ["invariant", "at_ms", "message"] {
+        assert_eq!(lenient["suspicion"][field], strict["violation"][field]);
+    }
+    // A saved plan is strict by itself, and so is every command of the tests.
+    run(1, "trialog sim replay runs/3/plan.json");
+    home.run(1, &format!("trialog {small}"));
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use trialog_core::mutant::Mutant;
-use trialog_seeds::ViolationRecord;
+use trialog_seeds::{ViolationRecord, replay_of};
 use trialog_sim::{Violation, mutants};
 
 use super::search::Search;
@@ -54,7 +54,7 @@ impl Line {
             expected: broken
                 .iter()
                 .all(|invariant| mutants::expected(mutant).contains(invariant)),
-            replay: found.first().map(|(_, replay)| replay.clone()),
+            replay: (found.first()).map(|(violation, replay)| replay_of(replay, Some(violation))),
             violation: found
                 .first()
                 .map(|(violation, replay)| ViolationRecord::new(violation, replay.clone())),

@@ -1,11 +1,11 @@
-//! Runs one seed with a mutant, and without it for comparison.
+//! Runs one seed with a mutant, and without it for comparison. Both runs are strict.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use trialog_core::mutant::Mutant;
 use trialog_seeds::pool::{self, Timed};
-use trialog_seeds::small_world;
+use trialog_seeds::{replay_of, small_world};
 use trialog_sim::mutants::SearchWorld;
 use trialog_sim::{Options, Report, Verdict, Violation};
 use trialog_sim_harness::Plan;
@@ -52,7 +52,8 @@ impl Trials {
             ..Options::default()
         };
         let healthy = self.run_healthy(seed, &options);
-        let alarm = (healthy.verdict == Verdict::Violated).then(|| replay_line(seed, &options));
+        let alarm = (healthy.violation.as_ref())
+            .map(|violation| replay_of(&replay_line(seed, &options), Some(violation)));
         if alarm.is_some() || !healthy.reached.contains(&mutant) {
             return Trial {
                 alarm,
@@ -103,7 +104,10 @@ fn run_small(mutant: Mutant, world: &str, seed: u64) -> Trial {
     if let Some(violation) = report.violation {
         let healthy = Plan::new(seed, None);
         match small_world::timed(world, &healthy).0.violation {
-            Some(_) => trial.alarm = Some(small_world::replay_line(world, &healthy)),
+            Some(alarm) => {
+                let replay = small_world::replay_line(world, &healthy);
+                trial.alarm = Some(replay_of(&replay, Some(&alarm)));
+            }
             None => trial.found = Some((violation, small_world::replay_line(world, &plan))),
         }
     }

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use trialog_base::config::broker_key;
 use trialog_runs::source::Loaded;
-use trialog_seeds::again;
+use trialog_seeds::{ViolationRecord, again, replay_of};
 use trialog_sim::Cause;
 use trialog_sim::clock::MILLISECOND;
 use trialog_sim::committer::Kind;
@@ -34,6 +34,8 @@ pub struct Outcome {
     advice: Option<&'static str>,
     /// The command that replays the violation, the untested run, or the largest loss.
     pub replay: String,
+    /// The first suspicion of its seeds, which leaves the figures valid.
+    pub suspicion: Option<ViolationRecord>,
 }
 
 #[derive(Serialize)]
@@ -76,7 +78,10 @@ impl Outcome {
             reason,
             figures,
             advice: incident.advice(&loaded.plan),
-            replay: loaded.replay.clone() + if has_loss { " --expect no-loss" } else { "" },
+            suspicion: (report.suspicion.as_ref())
+                .map(|suspicion| ViolationRecord::new(suspicion, loaded.replay.clone())),
+            replay: replay_of(&loaded.replay, report.violation.as_ref())
+                + if has_loss { " --expect no-loss" } else { "" },
         }
     }
 
@@ -88,9 +93,11 @@ impl Outcome {
                 (outcome.figures.as_ref()).map(|each| (each.lost_records, each.has_loss())),
             )
         };
+        let suspicion = self.suspicion.take().or(other.suspicion.take());
         if rank(&other) > rank(self) {
             std::mem::swap(self, &mut other);
         }
+        self.suspicion = suspicion;
         if let Some((worst, other)) = self.figures.as_mut().zip(other.figures) {
             worst.longest_write_outage_ms = worst
                 .longest_write_outage_ms

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use serde_json::{Value, json};
 use trialog_seeds::cause::Cause;
-use trialog_seeds::{ViolationRecord, again};
+use trialog_seeds::{Suspicions, ViolationRecord, again};
 use trialog_sim::Verdict;
 use trialog_sim::plan::RELEASE;
 use trialog_terminal::output::{counted, table};
@@ -21,6 +21,7 @@ pub struct Tally {
     first_seed: u64,
     worlds: BTreeMap<World, Counts>,
     causes: BTreeMap<Cause, Failures>,
+    pub suspicions: Suspicions,
     /// How many passed seeds have used each exemption.
     exemptions: BTreeMap<&'static str, u64>,
     /// The seeds in progress, and when each started.
@@ -63,6 +64,7 @@ impl Tally {
                 .map(|world| (*world, Counts::default()))
                 .collect(),
             causes: BTreeMap::new(),
+            suspicions: Suspicions::default(),
             exemptions: BTreeMap::new(),
             running: BTreeMap::new(),
             is_finished: false,
@@ -198,6 +200,7 @@ impl Tally {
                 .map(|(name, seeds)| [name.to_string(), seeds.to_string()]);
             parts.push(table(["EXEMPTION", "PASSED SEEDS"], rows));
         }
+        parts.extend(self.suspicions.paragraphs());
         for failures in self.causes.values() {
             let violation = failures
                 .shrunk
@@ -217,10 +220,11 @@ impl Tally {
             ));
         }
         parts.push(format!(
-            "{}: {}, in the seeds from {}",
+            "{}: {}, in the seeds from {}{}",
             self.verdict().name(),
             self.failures(),
-            self.first_seed
+            self.first_seed,
+            self.suspicions.remark()
         ));
         parts.join("\n\n")
     }
@@ -248,6 +252,7 @@ impl Tally {
             "worlds": Vec::from_iter(worlds),
             "exemptions": self.exemptions,
             "causes": Vec::from_iter(self.causes.values()),
+            "suspicions": self.suspicions,
         })
     }
 

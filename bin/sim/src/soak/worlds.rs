@@ -8,7 +8,7 @@ use trialog_core::mutant::Mutant;
 use trialog_runs::Span;
 use trialog_runs::source::{Loaded, Source, unwritable};
 use trialog_seeds::cause::Cause;
-use trialog_seeds::{ViolationRecord, again, pool, printable_lines, small_world};
+use trialog_seeds::{Strict, ViolationRecord, again, pool, printable_lines, small_world};
 use trialog_sim::choice::Draws;
 use trialog_sim::shrink::{Attempt, Failing, Runner, shrink};
 use trialog_sim::trace::Rank;
@@ -82,7 +82,20 @@ impl World {
         }
     }
 
-    pub fn run(self, seed: u64, mutant: Option<Mutant>) -> Result<Outcome, Failure> {
+    /// The outcome of a seed, and its suspicion.
+    pub fn run(
+        self,
+        seed: u64,
+        mutant: Option<Mutant>,
+        strict: Strict,
+    ) -> Result<(Outcome, Option<ViolationRecord>), Failure> {
+        let small = |world| {
+            let plan = harness::Plan {
+                strictness: strict.strictness(),
+                ..harness::Plan::new(seed, mutant)
+            };
+            Ok(run_small(world, plan))
+        };
         // The themes follow from the seed's remainders, so nothing else may.
         let mut draws = Draws::new(seed, "soak", 0);
         let (nodes, setting) = match self {
@@ -91,17 +104,13 @@ impl World {
             World::Cluster => (3, None),
             World::Roles => (draws.pick(&[2, 4, 5, 6, 7]), None),
             World::Tiered => (3, Some("remote.log.storage.system.enable=true")),
-            World::Storage => return Ok(run_small(&trialog_sim_storage::WORLD, seed, mutant)),
-            World::Scheduler => return Ok(run_small(&trialog_sim_scheduler::WORLD, seed, mutant)),
-            World::Quorum => return Ok(run_small(&trialog_sim_quorum::WORLD, seed, mutant)),
-            World::Replication => {
-                return Ok(run_small(&trialog_sim_replication::WORLD, seed, mutant));
-            }
-            World::Backup => return Ok(run_small(&trialog_sim_backup::WORLD, seed, mutant)),
-            World::Groups => return Ok(run_small(&trialog_sim_groups::WORLD, seed, mutant)),
-            World::Transactions => {
-                return Ok(run_small(&trialog_sim_transactions::WORLD, seed, mutant));
-            }
+            World::Storage => return small(&trialog_sim_storage::WORLD),
+            World::Scheduler => return small(&trialog_sim_scheduler::WORLD),
+            World::Quorum => return small(&trialog_sim_quorum::WORLD),
+            World::Replication => return small(&trialog_sim_replication::WORLD),
+            World::Backup => return small(&trialog_sim_backup::WORLD),
+            World::Groups => return small(&trialog_sim_groups::WORLD),
+            World::Transactions => return small(&trialog_sim_transactions::WORLD),
         };
         let overrides = setting.map(|text| text.parse().expect("a valid setting"));
         let source = Source::of_nodes(
@@ -109,6 +118,7 @@ impl World {
             self.fault_phase(nodes, draws),
             Vec::from_iter(overrides),
             mutant,
+            strict,
         );
         let planner = source.planner()?;
         let Loaded { plan, replay, .. } = match pool::caught(|| planner.draw(seed)) {
@@ -116,14 +126,16 @@ impl World {
             Err(panic) => {
                 let replay =
                     format!("trialog sim soak --for 0s --worlds {self} --first-seed {seed}");
-                return Ok(panicked(panic, replay));
+                return Ok((panicked(panic, replay), None));
             }
         };
         let report = match pool::caught(|| trialog_sim::run_plan(&plan)) {
             Ok(report) => report,
-            Err(panic) => return Ok(panicked(panic, replay)),
+            Err(panic) => return Ok((panicked(panic, replay), None)),
         };
-        Ok(match report.violation.clone() {
+        let suspicion = (report.suspicion.as_ref())
+            .map(|suspicion| ViolationRecord::new(suspicion, replay.clone()));
+        let outcome = match report.violation.clone() {
             Some(violation) => violated(
                 &violation,
                 replay,
@@ -133,7 +145,8 @@ impl World {
                 Outcome::Passed(report.exemptions.keys().map(|used| used.name()).collect())
             }
             None => Outcome::Inconclusive,
-        })
+        };
+        Ok((outcome, suspicion))
     }
 
     /// Most bugs show early in a run or at its end, so more short runs find more. One full seed in
@@ -205,20 +218,25 @@ impl FailedRun {
     }
 }
 
-fn run_small(world: &'static SmallWorld, seed: u64, mutant: Option<Mutant>) -> Outcome {
-    let plan = harness::Plan::new(seed, mutant);
+fn run_small(
+    world: &'static SmallWorld,
+    plan: harness::Plan,
+) -> (Outcome, Option<ViolationRecord>) {
     let replay = small_world::replay_line(world, &plan);
-    match pool::caught(|| (world.run)(&plan)) {
-        Ok(report) => match report.violation.clone() {
-            Some(violation) => violated(
-                &violation,
-                replay,
-                Run::Small(world, Box::new((plan, report))),
-            ),
-            None => Outcome::Passed(Vec::new()),
-        },
-        Err(panic) => panicked(panic, replay),
-    }
+    let report = match pool::caught(|| (world.run)(&plan)) {
+        Ok(report) => report,
+        Err(panic) => return (panicked(panic, replay), None),
+    };
+    let suspicion = small_world::suspicion_of(world, &plan, &report);
+    let outcome = match report.violation.clone() {
+        Some(violation) => violated(
+            &violation,
+            replay,
+            Run::Small(world, Box::new((plan, report))),
+        ),
+        None => Outcome::Passed(Vec::new()),
+    };
+    (outcome, suspicion)
 }
 
 fn violated(violation: &Violation, replay: String, run: Run) -> Outcome {
@@ -231,6 +249,7 @@ fn violated(violation: &Violation, replay: String, run: Run) -> Outcome {
 fn panicked(message: String, replay: String) -> Outcome {
     let violation = ViolationRecord {
         invariant: SIMULATOR_PANIC.to_owned(),
+        grade: None,
         at_ms: 0,
         message,
         replay,

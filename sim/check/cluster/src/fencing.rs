@@ -318,7 +318,7 @@ impl Fencing {
                     "node {} has not resigned, though its removal is committed: {overdue}",
                     at + 1
                 );
-                return model.violate(Invariant::VoterSet, message);
+                return model.violate(Invariant::VoterSet.suspected(), message);
             }
             let fetches = self.fetched.iter().filter(|((to, _), _)| *to == at);
             let has_majority_since = |start: &u64| {
@@ -337,7 +337,7 @@ impl Fencing {
                     "node {} has not resigned, though no majority fetches from it: {overdue}",
                     at + 1
                 );
-                model.violate(Invariant::Progress, message);
+                model.violate(Invariant::Progress.suspected(), message);
             }
         }
     }

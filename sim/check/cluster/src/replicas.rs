@@ -14,7 +14,7 @@ use trialog_partition::Partition;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_base::{Grade, Invariant, Rule, Subject};
 use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::observation::Check;
@@ -40,6 +40,8 @@ struct History {
     loose_flush: bool,
     /// With `loose_flush`, the replicas that have not caught up since a power loss.
     unflushed: BTreeSet<ReplicaId>,
+    /// The machines that have not caught up since their disks were wiped or restored.
+    destroyed: BTreeSet<MachineId>,
     /// The leader epoch in the newest metadata.
     leader_epoch: i32,
     /// No replica has had a record at this offset or above.
@@ -52,8 +54,10 @@ struct History {
     unclean_winners: Vec<ReplicaId>,
     /// The replicas that were truncating when they were last seen, perhaps before a restart.
     truncating: BTreeSet<ReplicaId>,
-    /// Its topic has permitted unclean elections.
+    /// Its topic or an operator has permitted unclean elections.
     may_elect_uncleanly: bool,
+    /// An operator has requested one, and it has not happened yet.
+    awaits_unclean_election: bool,
     /// The epoch and the log end of each leader that can commit alone, after its last step.
     lone_leaders: BTreeMap<MachineId, (LeaderEpoch, i64)>,
 }
@@ -62,16 +66,14 @@ struct History {
 #[derive(Clone, Debug, Default)]
 pub struct Replicas {
     histories: BTreeMap<Log, History>,
-    /// A scenario may request unclean elections, so it keeps no histories.
-    is_scenario: bool,
     /// Since when each machine has held a replica that its own image assigns to other brokers.
     moved: BTreeMap<ReplicaId, u64>,
 }
 
-fn violate(model: &mut Model, of: &Partition, end: Offset, invariant: Invariant, what: &str) {
+fn violate(model: &mut Model, of: &Partition, end: Offset, rule: Rule, what: &str) {
     let dir = format!("{}-{}", of.topic, of.index);
     let subject = model.topics.subject_of_dir(&dir, Some(end.0 - 1));
-    model.violate_of(subject, invariant, format!("{dir}: {what}"));
+    model.violate_of(subject, rule, format!("{dir}: {what}"));
 }
 
 fn find(node: &Node, log: Log) -> Option<&Partition> {
@@ -99,6 +101,13 @@ impl History {
                 .is_none_or(|epoch| actual == epoch || [actual, epoch].contains(&LeaderEpoch::NONE))
     }
 
+    /// The end of the committed records that a replica has below `end`.
+    fn shared_end(&self, node: &Node, replica: &Partition, end: Offset) -> Offset {
+        let mut ends = (0..=end.min(self.end()).0).rev().map(Offset);
+        ends.find(|end| self.agrees(node, replica, *end))
+            .unwrap_or(Offset(0))
+    }
+
     /// Any of the `candidates` may lead next, with no more than the records that it has synced.
     fn roll_back(&mut self, cause: Cause, candidates: &[MachineId], model: &mut Model) {
         let replicas = model.replicas();
@@ -107,7 +116,10 @@ impl History {
             let intact = assigned.filter(|_| !replicas.is_faulty(*at, self.log));
             intact.map_or(0, |replica| self.void.trim(replica.synced_end))
         });
-        let from = kept.min().unwrap_or(0);
+        self.roll_back_to(cause, kept.min().unwrap_or(0), model);
+    }
+
+    fn roll_back_to(&mut self, cause: Cause, from: i64, model: &mut Model) {
         self.epochs.truncate(from);
         let (_, first) = self
             .rollbacks
@@ -175,6 +187,7 @@ impl History {
             // A broker opens its replicas only after its registration, which removes it from the ISR and ELR if it may have lost records.
             if let Some(at) =
                 machine_of(*id).filter(|at| !model.replicas().is_replica_damaged(*at, self.log))
+                && !self.destroyed.contains(&at)
                 && let Some(node) = machines.get(at).and_then(Machine::node)
                 && let Some(replica) = find(node, self.log)
                 && let Some(view) = log(node, replica)
@@ -189,7 +202,8 @@ impl History {
                     },
                     view.acknowledged
                 );
-                violate(model, replica, end, Invariant::Lost, &what);
+                let rule = Invariant::Lost.graded(Grade::UnsafeState);
+                violate(model, replica, end, rule, &what);
             }
         }
     }
@@ -197,9 +211,7 @@ impl History {
 
 impl Check for Replicas {
     fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
-        if !self.is_scenario {
-            self.observe_metadata(image, machines, model);
-        }
+        self.observe_metadata(image, machines, model);
     }
 
     fn on_replica_change(&mut self, change: &ReplicaChange<'_>, model: &mut Model) {
@@ -226,9 +238,20 @@ impl Check for Replicas {
 }
 
 impl Replicas {
-    /// Compares no replicas, because the run is a scenario.
-    pub fn exempt_scenario(&mut self) {
-        self.is_scenario = true;
+    /// An operator requests an unclean election, which permits one rollback of `log`.
+    pub fn unclean_election_requested(&mut self, log: Log) {
+        if let Some(history) = self.histories.get_mut(&log) {
+            history.may_elect_uncleanly = true;
+            history.awaits_unclean_election = true;
+        }
+    }
+
+    /// The disks of `machine` are wiped or restored, which its broker may not notice. Its replicas
+    /// lack committed records until they have caught up, and lose them if they lead before.
+    pub fn disks_destroyed(&mut self, machine: MachineId) {
+        for history in self.histories.values_mut() {
+            history.destroyed.insert(machine);
+        }
     }
 
     /// Updates the electable replicas from `image`, the newest metadata image that any node has.
@@ -249,7 +272,8 @@ impl Replicas {
                 && !electable.is_empty()
                 && !electable.iter().any(|id| history.electable.contains(id));
             history.electable = electable;
-            if is_unclean && rules.unclean {
+            if is_unclean && (std::mem::take(&mut history.awaits_unclean_election) || rules.unclean)
+            {
                 let winners = Vec::from_iter(history.electable_replicas(model));
                 let candidates = Vec::from_iter(winners.iter().map(|id| id.machine));
                 history.roll_back(Cause::UncleanElection, &candidates, model);
@@ -345,7 +369,7 @@ impl Replicas {
                         model,
                         replica,
                         replica.high_watermark(),
-                        Invariant::Replay,
+                        Invariant::Replay.suspected(),
                         &what,
                     );
                 }
@@ -384,6 +408,20 @@ impl Replicas {
         if history.has_emptied_winner(incarnation, is_emptied, replica.leads()) {
             history.roll_back(Cause::UncleanElection, &[machine], model);
         }
+        if history.destroyed.contains(&machine) {
+            let shared_end = history.shared_end(node, replica, view.acknowledged);
+            if shared_end < history.end() {
+                if !replica.leads() {
+                    return;
+                }
+                // `witnesses` checks that it has waited for the replicas with the other records.
+                history.roll_back_to(Cause::OneInSyncReplica, shared_end.0, model);
+            }
+            // An intact replica can keep the records of such a rollback, and lead again.
+            if view.acknowledged.0 >= history.end_max {
+                history.destroyed.remove(&machine);
+            }
+        }
         // An isolated leader that is alone in its ISR still commits.
         if replica.leads()
             && let Some((cause, from)) = history.missed_rollback(epoch)
@@ -397,8 +435,10 @@ impl Replicas {
         if model.replicas().is_replica_damaged(machine, history.log) && !replica.leads() {
             return;
         }
-        let mut fail =
-            |invariant, what: String| violate(model, replica, high_watermark, invariant, &what);
+        let mut fail = |invariant: Invariant, what: String| {
+            let rule = invariant.graded(Grade::UnsafeState);
+            violate(model, replica, high_watermark, rule, &what);
+        };
         // An empty replica steps back to the start of the batch in which its leader's log begins.
         if let Some(before) = before.filter(|_| view.log_start < view.end)
             && before.high_watermark > high_watermark

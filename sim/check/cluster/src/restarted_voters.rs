@@ -15,6 +15,7 @@ use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::plain;
 use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_model::Model;
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, PeerRequest, Step};
 use trialog_sim_model::traffic::body;
 use trialog_wire::ids::NodeId;
@@ -95,6 +96,9 @@ impl Check for RestartedVoters {
             && waited < verification_timeout(node)
             && !machine.disk.was_faulty()
         {
+            if model.clocks.has_leapt() {
+                return model.exempt(Exemption::EarlyTimeouts);
+            }
             let message = format!(
                 "node {id} votes for node {} in epoch {}, {} ms after its restart. It had to compare its metadata log with those of {needed} other voters first, but has reached only {}",
                 status.vote,

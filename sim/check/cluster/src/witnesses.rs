@@ -18,6 +18,7 @@ use trialog_metadata::{Image, Partition};
 use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_machine::{Machine, machine_of, node_id};
+use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, Step};
 use trialog_sim_model::traffic::Call;
 use trialog_sim_model::{Log, Model};
@@ -112,7 +113,10 @@ impl Check for Witnesses {
             if !(replica.leads() && replica.is_open()) {
                 return true;
             }
-            if let Err(problem) = wait.check(step, node, replica) {
+            let checked = wait.check(step, node, replica);
+            if checked.is_err() && model.clocks.has_leapt() {
+                model.exempt(Exemption::EarlyTimeouts);
+            } else if let Err(problem) = checked {
                 let (id, epoch) = (node_id(step.machine), replica.assignment().leader_epoch);
                 let dir = format!("{}-{}", replica.topic, replica.index);
                 let message = format!(

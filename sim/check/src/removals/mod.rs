@@ -50,10 +50,10 @@ use trialog_group::Groups;
 use trialog_log::{Extent, LogView};
 use trialog_metadata::Image;
 use trialog_partition::Partition;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::medium;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Grade, Invariant};
 use trialog_sim_machine::{Machine, node_id};
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, NodeAudit, Step};
@@ -61,7 +61,6 @@ use trialog_sim_model::replicas::ReplicaChange;
 use trialog_sim_model::{Log, Model};
 use trialog_wire::ids::{DirId, LogId, Offset, PartitionIndex, Uuid};
 
-use crate::retained::log_of;
 use arrivals::Arrivals;
 use horizon::Rewrite;
 use replicated::{Assignments, Ends};
@@ -72,8 +71,6 @@ use truncation::Tail;
 /// The checker of removals.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Removals {
-    /// A scenario changes disks and tiers without reporting that to the model.
-    is_scenario: bool,
     processes: BTreeMap<MachineId, Process>,
     partitions: Partitions,
 }
@@ -145,12 +142,6 @@ struct Unexplained {
     what: String,
 }
 
-impl Removals {
-    pub(crate) fn exempt_scenario(&mut self) {
-        self.is_scenario = true;
-    }
-}
-
 impl Check for Removals {
     fn on_input(&mut self, step: &Step<'_>, input: &Input, _: &mut Model) {
         if let Input::Frame { conn, frame } = input {
@@ -171,7 +162,7 @@ impl Check for Removals {
         model: &mut Model,
     ) {
         let machine = &step.machines[step.machine];
-        let Some(node) = machine.node().filter(|_| !self.is_scenario) else {
+        let Some(node) = machine.node() else {
             return;
         };
         let process = self.processes.entry(step.machine).or_default();
@@ -352,6 +343,14 @@ impl Lasting {
     }
 }
 
+/// The log in a directory. One that has moved was opened as `<log>.<id>-future`.
+fn log_of(dir: &str) -> &str {
+    let moved = dir
+        .strip_suffix("-future")
+        .and_then(|name| name.rsplit_once('.'));
+    moved.map_or(dir, |(log, _)| log)
+}
+
 /// The latest metadata that a running node has.
 pub(crate) fn newest_image(machines: &[Machine]) -> Option<&Image> {
     let images = machines.iter().filter_map(Machine::node).map(Node::image);
@@ -449,6 +448,6 @@ impl<'a> Replica<'a> {
             assignment.leader_epoch
         );
         let subject = model.topics.subject_of_dir(&name, Some(offset));
-        model.violate_of(subject, invariant, message);
+        model.violate_of(subject, invariant.graded(Grade::UnsafeState), message);
     }
 }

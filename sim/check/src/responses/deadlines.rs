@@ -2,7 +2,7 @@
 //!
 //! | Request | Deadline |
 //! |---|---|
-//! | Fetch | Its maximum wait, or as soon as records are available: with `read_committed`, below the last stable offset. |
+//! | Fetch | Its maximum wait. It must not sleep that long while records are available: with `read_committed`, below the last stable offset. |
 //! | Produce, `acks=all` | Its timeout, or as soon as the batch is committed; at least 5 s while the leader is the whole ISR |
 //! | Produce, `acks=1` | At once; 5 s for a new log |
 //! | DeleteRecords | Its timeout |

@@ -1,6 +1,7 @@
 //! Checks Fetch responses: their size, the partitions that they omit, and when they are sent.
 
 mod assumptions;
+mod delivery;
 mod incremental;
 mod memory;
 
@@ -8,16 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
-use trialog_sim_model::ledger::Debtor;
+use trialog_sim_base::net::MachineId;
 use trialog_sim_model::{Model, NodeView};
-use trialog_wire::ids::NodeId;
+use trialog_wire::ids::{ConnId, NodeId};
 use trialog_wire::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str, batch};
 
 use super::followers::Fetched;
+use super::timeline::Timeline;
 use super::{InFlight, Log, Responses, TopicRef};
 use incremental::Reported;
-use memory::Exchange;
-pub(super) use memory::FetchHistory;
 
 /// No batch of a run is larger.
 const BATCH_MAX: i64 = 64 << 10;
@@ -30,7 +30,7 @@ pub(super) struct PartitionParams {
     max_bytes: i32,
     /// The last request named it; otherwise only its session has it.
     is_named: bool,
-    /// Its last entry in a response, unless that failed or a request has named it since.
+    /// Its last entry in a response, unless that failed or a later response may be lost.
     reported: Option<Reported>,
 }
 
@@ -65,8 +65,29 @@ struct Totals<'a> {
     batches: Vec<memory::Batch>,
 }
 
-/// The partitions of each fetch session on one node, by session id.
-pub(super) type Sessions = BTreeMap<i32, BTreeMap<Log, PartitionParams>>;
+/// The fetch sessions on one node, by their ids: the next epoch, and the partitions.
+pub(super) type Sessions = BTreeMap<i32, (i32, BTreeMap<Log, PartitionParams>)>;
+
+/// What earlier responses have shown.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FetchHistory {
+    pub omissions: BTreeMap<ConnId, BTreeMap<Log, delivery::Omissions>>,
+    /// The durable log starts, as seen at the responses of each node.
+    pub log_starts: BTreeMap<(MachineId, Log), Timeline>,
+    /// The sizes of the batches that consumers have received, by their last offsets.
+    batches: BTreeMap<(MachineId, Log), BTreeMap<i64, u64>>,
+}
+
+/// A fetch and its response.
+struct Exchange<'a> {
+    request: &'a InFlight,
+    params: &'a FetchParams,
+    partitions: &'a BTreeMap<Log, PartitionParams>,
+    /// `partitions` lacks a topic of the response, which may have been deleted during the fetch.
+    has_unknown_topic: bool,
+    batches: &'a [memory::Batch],
+    node_view: &'a NodeView<'a>,
+}
 
 impl FetchParams {
     pub(super) fn of(body: &FetchRequest) -> FetchParams {
@@ -124,8 +145,7 @@ impl FetchParams {
             && (self.epoch > 0 || self.partitions.iter().any(is_copied))
     }
 
-    /// Whether a consumer's only partition is remote. Such a fetch waits until the download has
-    /// ended, and [`Responses::check_wakeup`] checks that it responds then.
+    /// Whether a consumer's only partition is remote. Such a fetch waits until the download has ended.
     pub(super) fn awaits_download(&self, node_view: &NodeView<'_>) -> bool {
         self.is_lone()
             && self
@@ -147,18 +167,26 @@ impl FetchParams {
         sessions: &mut Sessions,
         log: impl Fn(&TopicRef, i32) -> Option<Log>,
     ) -> BTreeMap<Log, PartitionParams> {
-        let mut all = match self.epoch > 0 {
+        let (next_epoch, mut all) = match self.epoch > 0 {
             true => sessions.remove(&self.session).unwrap_or_default(),
-            false => BTreeMap::new(),
+            false => Default::default(),
         };
         for partition in all.values_mut() {
             partition.is_named = false;
+            partition.reported.take_if(|_| self.epoch != next_epoch);
         }
-        let requested = self.partitions.iter();
-        all.extend(
-            requested
-                .filter_map(|(named, index, partition)| Some((log(named, *index)?, *partition))),
-        );
+        for (named, index, partition) in &self.partitions {
+            if let Some(log) = log(named, *index) {
+                let reported = all.get(&log).and_then(|known| known.reported);
+                all.insert(
+                    log,
+                    PartitionParams {
+                        reported,
+                        ..*partition
+                    },
+                );
+            }
+        }
         // As in Kafka, a partition that one request both lists and forgets is forgotten.
         for (named, index) in &self.forgotten {
             if let Some(log) = log(named, *index) {
@@ -194,6 +222,7 @@ impl Responses {
         let mut all = params.all(&mut sessions, log);
         let mut served_logs = BTreeSet::new();
         let mut rejected = BTreeSet::new();
+        let (mut listed, mut with_records) = (BTreeSet::new(), Vec::new());
         let mut totals = Totals::default();
         let mut has_unknown_topic = false;
         for topic in &response.responses {
@@ -210,7 +239,7 @@ impl Responses {
                 if let Some(log) = log
                     && let Some(partition) = all.get_mut(&log)
                 {
-                    if !has_failed && partition.is_repeated_by(params.epoch, data) {
+                    if !has_failed && partition.is_repeated_by(data) {
                         let name = node_view.name(log);
                         let message = format!("a fetch session repeats the unchanged {name}");
                         model.violate(Invariant::Protocol, message);
@@ -219,13 +248,15 @@ impl Responses {
                         let accepted = (NodeId(follower), partition.leader_epoch);
                         self.check_position_is_recorded(log, accepted, node_view, model);
                     }
-                    partition.reported = (!has_failed).then(|| Reported::of(params.epoch, data));
+                    partition.reported = (!has_failed).then(|| Reported::of(data));
+                    listed.insert(log);
                 }
                 match log {
                     Some(log) if has_failed => {
                         rejected.insert(log);
                     }
                     Some(log) => {
+                        self.note_log_start(log, node_view, model);
                         self.check_high_watermark(
                             request,
                             log,
@@ -260,7 +291,7 @@ impl Responses {
                     continue;
                 };
                 if let Some(records) = records {
-                    self.check_wakeup(request, params, log, partition, node_view, model);
+                    with_records.push(log);
                     self.check_no_redirect(
                         request,
                         log,
@@ -308,21 +339,15 @@ impl Responses {
             node_view,
         };
         let final_gap = self.check_assumptions(&exchange, response, model);
-        let shortage = self.check_fetch_memory(&exchange, model);
+        self.check_fetch_memory(&exchange, model);
         let mut omitted = Vec::new();
         for (log, partition) in &all {
-            let topic_exists = || node_view.image.topics.by_id(log.topic).is_some();
-            if fits(partition)
-                && !served_logs.contains(log)
-                && topic_exists()
-                && final_gap != Some(*log)
-            {
-                self.check_wakeup(request, params, *log, *partition, node_view, model);
-                if shortage.is_some_and(|shortage| self.may_omit(&exchange, *log, shortage, model))
-                {
+            if node_view.image.topics.by_id(log.topic).is_some() {
+                if fits(partition) && !served_logs.contains(log) && final_gap != Some(*log) {
                     omitted.push(*log);
-                } else {
-                    self.check_omission(request, params, *log, *partition, node_view, model);
+                }
+                if !listed.contains(log) && !is_throttled && request.memory.waited_until == 0 {
+                    self.check_unchanged(&exchange, *log, model);
                 }
             }
             if params.follower.is_some() {
@@ -344,45 +369,18 @@ impl Responses {
                     is_named: partition.is_named,
                 };
                 if params.epoch > 0 && totals.bytes == 0 && node_view.selects_by_rack() {
-                    self.check_high_watermark_is_prompt(request, *log, node, node_view, model);
-                }
-                if totals.bytes == 0
-                    && !totals.failed
-                    && shortage.is_none()
-                    && let Some(reported) = partition.reported
-                {
-                    let known = (*log, reported.high_watermark);
-                    self.check_high_watermark_is_included(request, params, known, node_view, model);
+                    self.check_high_watermark_is_prompt(
+                        request, params, *log, node, node_view, model,
+                    );
                 }
                 self.follower_fetched(request, *log, fetched, node_view, model);
             }
         }
-        self.check_starvation(&exchange, shortage, &omitted, model);
+        self.check_delivery(&exchange, &with_records, &omitted, model);
         if response.session_id != 0 {
-            sessions.insert(response.session_id, all);
+            sessions.insert(response.session_id, (params.epoch.wrapping_add(1), all));
         }
         self.sessions.insert(node_view.machine, sessions);
-    }
-
-    /// A follower's long poll that times out reports each high watermark that has moved meanwhile.
-    /// Kafka's `DelayedFetch.onComplete` reads all partitions of the session again.
-    fn check_high_watermark_is_included(
-        &mut self,
-        request: &InFlight,
-        params: &FetchParams,
-        (log, reported): (Log, i64),
-        node_view: &NodeView<'_>,
-        model: &mut Model,
-    ) {
-        let long_poll = request.arrived + 1..request.arrived + params.max_wait() / 10 * 9;
-        let term = self.term(request, log, node_view);
-        let moved_at = term.and_then(|term| term.committed.passed(reported));
-        if moved_at.is_some_and(|at| long_poll.contains(&at)) && model.now >= long_poll.end {
-            let message = format!(
-                "the response to a follower omits that the high watermark has passed {reported}"
-            );
-            self.violate_at(log, reported, Invariant::Late, &message, node_view, model);
-        }
     }
 
     fn report_oversized(&mut self, what: &str, bytes: i64, max_bytes: i64, model: &mut Model) {
@@ -390,127 +388,5 @@ impl Responses {
             Invariant::Oversized,
             format!("{what} returned {bytes} bytes in several batches, above the requested maximum of {max_bytes}"),
         );
-    }
-
-    /// A fetch with `min_bytes` of at most 1 must complete as soon as a record is available.
-    fn check_wakeup(
-        &mut self,
-        request: &InFlight,
-        params: &FetchParams,
-        log: Log,
-        partition: PartitionParams,
-        node_view: &NodeView<'_>,
-        model: &mut Model,
-    ) {
-        let Some(since) = self
-            .available_since(request, params, log, partition, node_view, model)
-            .filter(|_| params.min_bytes <= 1)
-        else {
-            return;
-        };
-        let wakeup = request.after_memory_wait(Debtor::Wakeup(request.machine).owes_since(since));
-        // Records that were available before the request need no wake-up.
-        if since > request.arrived
-            && let Some(overdue) = model.overdue(self.after_throttling(request.conn, wakeup))
-        {
-            let (name, from) = (node_view.name(log), partition.offset);
-            model.violate_of(
-                model.topics.subject_of_dir(&name, Some(from)),
-                Invariant::Late,
-                format!("a fetch of {name} from {from} did not wake for a new record: {overdue}"),
-            );
-        }
-    }
-
-    /// Checks a partition for which the response has no records, although they would have fit.
-    fn check_omission(
-        &mut self,
-        request: &InFlight,
-        params: &FetchParams,
-        log: Log,
-        partition: PartitionParams,
-        node_view: &NodeView<'_>,
-        model: &mut Model,
-    ) {
-        let since = self.available_since(request, params, log, partition, node_view, model);
-        if since.is_some_and(|since| since < request.arrived) {
-            let (name, from) = (node_view.name(log), partition.offset);
-            model.violate_of(
-                model.topics.subject_of_dir(&name, Some(from)),
-                Invariant::Late,
-                format!("a fetch of {name} from {from} returned no records, although one was available and fit in the response"),
-            );
-        }
-    }
-
-    /// A remote record must also be in the cache. Kafka's `DelayedRemoteFetch.onComplete` returns nothing for a read that has not ended.
-    fn available_since(
-        &self,
-        request: &InFlight,
-        params: &FetchParams,
-        log: Log,
-        partition: PartitionParams,
-        node_view: &NodeView<'_>,
-        model: &Model,
-    ) -> Option<u64> {
-        let (since, offset) = (
-            self.readable_since(request, params, log, partition, node_view, model)?,
-            trialog_wire::ids::Offset(partition.offset),
-        );
-        match node_view.node().zip(node_view.replica(log)) {
-            Some((node, replica)) if node.store().is_remote(replica.log, offset) => {
-                let loaded_at = model.tiers.loaded_at.get(&node_view.machine)?;
-                // That load may be of another block, while the fetch waits for the disk. A lost wake-up lasts until the timeout.
-                if *loaded_at > request.arrived
-                    && model.now - request.arrived < params.max_wait() / 10 * 9
-                {
-                    return None;
-                }
-                (params.follower.is_none() && !node.store().awaits_remote(replica.log, offset))
-                    .then_some(since.max(*loaded_at))
-            }
-            // The record may have been remote until retention deleted it, or its log went offline, during this fetch.
-            Some((node, replica))
-                if node
-                    .store()
-                    .view(replica.log)
-                    .is_some_and(|view| view.config.tiering.is_some() && offset < view.start) =>
-            {
-                None
-            }
-            _ => Some(since),
-        }
-    }
-
-    /// Since when a record at the fetch offset is known to be readable.
-    fn readable_since(
-        &self,
-        request: &InFlight,
-        params: &FetchParams,
-        log: Log,
-        partition: PartitionParams,
-        node_view: &NodeView<'_>,
-        model: &Model,
-    ) -> Option<u64> {
-        if let Some(term) = self.term(request, log, node_view) {
-            return match params.follower {
-                Some(_) if self.may_be_held(request, log, partition.offset, node_view, model) => {
-                    None
-                }
-                Some(_) => term.written.passed(partition.offset),
-                None if params.is_isolated => term.stable.passed(partition.offset),
-                None => term.committed.passed(partition.offset),
-            };
-        }
-        // A new leader starts from the high watermark that it had as a follower (Kafka's `Partition.makeLeader`).
-        if self.replicated.contains(&log.topic) {
-            return None;
-        }
-        let known = self.logs.get(&log)?;
-        let committed = known.ends.passed(partition.offset)?;
-        match params.is_isolated && self.has_transactions(log.topic, node_view.image) {
-            true => Some(committed.max(known.stable.passed(partition.offset)?)),
-            false => Some(committed),
-        }
     }
 }

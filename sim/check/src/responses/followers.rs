@@ -15,6 +15,7 @@ use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::{Model, NodeView};
 use trialog_wire::ids::{ConnId, NodeId, Uuid};
 
+use super::fetch::FetchParams;
 use super::{InFlight, Log, Responses};
 
 /// A follower's fetch of one partition.
@@ -197,7 +198,14 @@ impl Responses {
                     "the high watermark moved to {} without waiting for node {}, which is caught up at {} and eligible to join the ISR",
                     follower.high_watermark, fetch.node, fetch.offset
                 );
-                self.violate_at(log, limit, Invariant::Progress, &message, node_view, model);
+                self.violate_at(
+                    log,
+                    limit,
+                    Invariant::Progress.suspected(),
+                    &message,
+                    node_view,
+                    model,
+                );
             }
         }
         if let Some(term) = self.terms.get_mut(&(node_view.machine, log)) {
@@ -224,14 +232,23 @@ impl Responses {
             let message =
                 format!("a fetch of node {follower} was accepted, but its position is unknown");
             let end = leader.high_watermark().0;
-            self.violate_at(log, end, Invariant::Progress, &message, node_view, model);
+            self.violate_at(
+                log,
+                end,
+                Invariant::Progress.suspected(),
+                &message,
+                node_view,
+                model,
+            );
         }
     }
 
-    /// A follower that serves consumers gets a response as soon as the high watermark passes the one in its previous response.
+    /// A follower that serves consumers does not sleep until its timeout once the high watermark has
+    /// passed the one in its previous response.
     pub(super) fn check_high_watermark_is_prompt(
         &mut self,
         request: &InFlight,
+        params: &FetchParams,
         log: Log,
         node: i32,
         node_view: &NodeView<'_>,
@@ -243,9 +260,7 @@ impl Responses {
             && let Some(last) = term.followers.get(&node)
             && last.serial + 1 == fetcher.serial
             && let Some(moved) = term.committed.passed(last.high_watermark)
-            && let wakeup = Debtor::Wakeup(request.machine).owes_since(moved.max(request.arrived))
-            && let Some(overdue) =
-                model.overdue(self.once_unblocked(request, request.after_memory_wait(wakeup)))
+            && let Some(overdue) = self.overslept(request, params, moved, model)
         {
             let from = last.high_watermark;
             let message = format!(

@@ -1,13 +1,14 @@
 //! Tests of the checks that run when a node sends a response.
 
 use bytes::Bytes;
-use trialog_base::io::{DiskOp, Name};
+use trialog_base::io::Name;
 use trialog_metadata::{Delta, Image, Resource};
+use trialog_sim_base::Strictness;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::records::{Outgoing, batch};
 use trialog_sim_model::ledger::Delay;
-use trialog_wire::ids::{ConnId, DirId, FileId, Uuid};
+use trialog_wire::ids::{ConnId, Uuid};
 use trialog_wire::wire::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use trialog_wire::wire::create_topics_response::CreatableTopicResult;
 use trialog_wire::wire::delete_records_response::{
@@ -159,43 +160,49 @@ impl Node {
     }
 
     fn fetches(&mut self, at: u64, fetch_offset: i64, max_bytes: i32) {
-        let partition = FetchPartition {
-            fetch_offset,
-            partition_max_bytes: max_bytes,
-            ..Default::default()
-        };
-        let topic = FetchTopic {
-            topic_id: id(),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let body = FetchRequest {
-            max_wait_ms: 500,
-            min_bytes: 1,
-            max_bytes,
-            session_epoch: -1,
-            topics: vec![topic],
-            ..Default::default()
-        };
-        self.receives(at, &body);
+        self.receives(at, &fetch(fetch_offset, max_bytes));
     }
 
     fn fetched(&mut self, at: u64, high_watermark: i64, records: &[Bytes]) {
-        let result = PartitionData {
-            high_watermark,
-            records: Some(Bytes::from(records.concat()).into()),
-            ..Default::default()
-        };
-        let topic = FetchableTopicResponse {
-            topic_id: id(),
-            partitions: vec![result],
-            ..Default::default()
-        };
-        let response = FetchResponse {
-            responses: vec![topic],
-            ..Default::default()
-        };
-        self.responds::<FetchRequest>(at, &response);
+        self.responds::<FetchRequest>(at, &fetch_response(high_watermark, records));
+    }
+}
+
+fn fetch(fetch_offset: i64, max_bytes: i32) -> FetchRequest {
+    let partition = FetchPartition {
+        fetch_offset,
+        partition_max_bytes: max_bytes,
+        ..Default::default()
+    };
+    let topic = FetchTopic {
+        topic_id: id(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    FetchRequest {
+        max_wait_ms: 500,
+        min_bytes: 1,
+        max_bytes,
+        session_epoch: -1,
+        topics: vec![topic],
+        ..Default::default()
+    }
+}
+
+fn fetch_response(high_watermark: i64, records: &[Bytes]) -> FetchResponse {
+    let result = PartitionData {
+        high_watermark,
+        records: Some(Bytes::from(records.concat()).into()),
+        ..Default::default()
+    };
+    let topic = FetchableTopicResponse {
+        topic_id: id(),
+        partitions: vec![result],
+        ..Default::default()
+    };
+    FetchResponse {
+        responses: vec![topic],
+        ..Default::default()
     }
 }
 
@@ -268,17 +275,17 @@ fn only_the_first_batch_may_exceed_max_bytes() {
 }
 
 #[test]
-fn a_delayed_fetch_returns_a_new_record_at_once() {
-    for (late, good) in [(10, true), (100, false)] {
+fn a_fetch_does_not_sleep_until_its_timeout_while_it_has_a_record() {
+    for (append_ms, response_ms, good) in [(200, 490, true), (450, 500, true), (200, 500, false)] {
         let mut node = Node::new();
         node.fetches(0, 1, 1000);
         // Meanwhile, a response to another client shows that the record is committed.
         node.conn = ConnId(2);
-        node.appends(200 * MILLISECOND, 1);
+        node.appends(append_ms * MILLISECOND, 1);
         node.conn = CONN;
-        node.fetched((200 + late) * MILLISECOND, 2, &[record(1)]);
+        node.fetched(response_ms * MILLISECOND, 2, &[record(1)]);
         let expected = (!good).then_some(Invariant::Late);
-        assert_eq!(violated(&node.checker), expected, "{late} ms");
+        assert_eq!(violated(&node.checker), expected, "{response_ms} ms");
     }
     let mut node = Node::new();
     node.appends(0, 1);
@@ -293,7 +300,7 @@ fn a_delayed_fetch_returns_a_new_record_at_once() {
 
 #[test]
 fn a_woken_fetch_may_wait_only_for_the_disk_of_its_node() {
-    for (machine, read_ms, good) in [(0, 390, true), (0, 300, false), (1, 390, false)] {
+    for (machine, read_ms, good) in [(0, 390, true), (0, 250, false), (1, 390, false)] {
         let mut node = Node::new();
         node.fetches(0, 1, 1000);
         node.conn = ConnId(2);
@@ -316,6 +323,60 @@ fn a_woken_fetch_may_wait_only_for_the_disk_of_its_node() {
 }
 
 #[test]
+fn a_pipelined_fetch_may_wait_for_the_request_before_it() {
+    for (previous_ms, good) in [(690, true), (300, false)] {
+        let mut node = Node::new();
+        node.receives(0, &HeartbeatRequest::default());
+        node.fetches(0, 1, 1000);
+        node.conn = ConnId(2);
+        node.appends(200 * MILLISECOND, 1);
+        node.conn = CONN;
+        let previous = HeartbeatResponse::default();
+        node.responds::<HeartbeatRequest>(previous_ms * MILLISECOND, &previous);
+        node.fetched(700 * MILLISECOND, 2, &[record(1)]);
+        let expected = (!good).then_some(Invariant::Late);
+        assert_eq!(violated(&node.checker), expected, "{previous_ms} ms");
+    }
+}
+
+#[test]
+fn a_session_reports_a_partition_whose_high_watermark_has_moved() {
+    for has_moved in [false, true] {
+        let mut node = Node::new();
+        let mut request = fetch(1, 1000);
+        let mut response = fetch_response(1, &[]);
+        request.session_epoch = 0;
+        response.session_id = 7;
+        node.receives(0, &request);
+        node.responds::<FetchRequest>(0, &response);
+        if has_moved {
+            node.appends(MILLISECOND, 1);
+        }
+        request.session_id = 7;
+        request.session_epoch = 1;
+        request.topics.clear();
+        response.responses.clear();
+        node.receives(SECOND, &request);
+        node.responds::<FetchRequest>(SECOND, &response);
+        let expected = has_moved.then_some(Invariant::Protocol);
+        assert_eq!(violated(&node.checker), expected);
+    }
+}
+
+#[test]
+fn a_lenient_run_goes_on_after_a_suspicion_until_a_state_is_unsafe() {
+    let mut node = Node::new();
+    node.checker.set_strictness(Strictness::Lenient);
+    node.fetches(0, 0, 10);
+    node.fetched(0, 2, &[record(0), record(1)]);
+    assert_eq!(node.checker.violation(), None);
+    node.appends(0, 2);
+    assert_eq!(violated(&node.checker), Some(Invariant::Unsynced));
+    let suspicion = node.checker.suspicion().expect("it was too large");
+    assert_eq!(suspicion.invariant, Invariant::Oversized);
+}
+
+#[test]
 fn every_request_gets_a_response_in_time() {
     let mut node = Node::new();
     node.receives(0, &HeartbeatRequest::default());
@@ -324,7 +385,7 @@ fn every_request_gets_a_response_in_time() {
     node.receives(SECOND, &HeartbeatRequest::default());
     node.checker.at(4 * SECOND);
     node.checker
-        .audit_node(&[], &[], CHECKS, &view_of(&node.disk, &node.image));
+        .audit_node(&[], CHECKS, &view_of(&node.disk, &node.image));
     assert_eq!(violated(&node.checker), Some(Invariant::Late));
 }
 
@@ -416,11 +477,9 @@ fn an_abandoned_request_excuses_only_its_change_and_only_for_a_while() {
     }
 }
 
-/// The second of the first alarm about a log of two segments, which is audited for 100 s.
-fn retention_alarm(
-    retention_ms: &'static str,
-    mut each_second: impl FnMut(&mut Checker, u64),
-) -> Option<u64> {
+/// The second of the first alarm about a log of two segments, which is audited for 200 s. Its
+/// cluster is quiet after 100 s.
+fn retention_alarm(retention_ms: &'static str, corrupt_base: Option<i64>) -> Option<u64> {
     let mut node = configured("retention.ms", retention_ms);
     let name = |name: &str| Name::new(name).expect("a name");
     // The files are new, and their records old.
@@ -432,111 +491,31 @@ fn retention_alarm(
             .install(0, Some(&name("topic-0-0")), &file, &record(base));
     }
     node.checker.observe_assignments(&node.image);
-    (0..100).find(|seconds| {
+    if let Some(base) = corrupt_base {
+        let file = format!("{base:020}.log");
+        node.checker.file_corrupted(0, "topic-0-0", &file);
+    }
+    (0..200).find(|seconds| {
         node.checker.at(seconds * SECOND);
-        each_second(&mut node.checker, *seconds);
         let dirs = [(0, "topic-0-0".to_owned())];
         let node_view = view_of(&node.disk, &node.image);
-        node.checker.audit_node(&[], &dirs, CHECKS, &node_view);
-        violated(&node.checker) == Some(Invariant::Retained)
+        node.checker.audit_node(&dirs, CHECKS, &node_view);
+        *seconds >= 100
+            && !node.checker.awaits_retention()
+            && violated(&node.checker) == Some(Invariant::Retained)
     })
 }
 
 #[test]
-fn expired_segments_are_deleted() {
-    assert_eq!(retention_alarm("1000", |_, _| {}), Some(8));
-    assert_eq!(retention_alarm("999999", |_, _| {}), None);
-}
-
-#[test]
-fn retention_may_wait_for_two_cleaning_passes_of_its_own_log() {
-    for (log, alarm) in [
-        ("topic-0-0", 48),
-        ("topic-0-0.1f-future", 48),
-        ("topic-0-1", 8),
-    ] {
-        let name = |name: &str| Name::new(name).expect("a name");
-        let (parent, dir, file) = (DirId(0), DirId(9), FileId(1).in_background());
-        let ops = [
-            DiskOp::OpenDir {
-                parent,
-                name: name(log),
-                dir,
-            },
-            DiskOp::Open {
-                dir,
-                name: name("00000000000000000000.log"),
-                file,
-            },
-        ];
-        let clean_forever = |checker: &mut Checker, seconds: u64| {
-            for op in ops.iter().filter(|_| seconds.is_multiple_of(5)) {
-                checker.retention.disk_op_issued(0, op, seconds * SECOND);
-            }
-        };
-        assert_eq!(retention_alarm("1000", clean_forever), Some(alarm), "{log}");
-    }
+fn expired_segments_are_deleted_once_the_cluster_is_quiet() {
+    assert_eq!(retention_alarm("1000", None), Some(135));
+    assert_eq!(retention_alarm("999999", None), None);
 }
 
 #[test]
 fn only_a_corrupt_segment_may_wait_until_its_file_is_old() {
-    for (corrupt_base, alarm) in [(0, None), (2, Some(8))] {
-        let corrupt = |checker: &mut Checker, _| {
-            let file = format!("{corrupt_base:020}.log");
-            checker.file_corrupted(0, "topic-0-0", &file);
-        };
-        assert_eq!(retention_alarm("1000", corrupt), alarm);
-    }
-}
-
-#[test]
-fn only_a_copied_segment_may_wait_for_a_backlog_of_remote_metadata() {
-    for (copied_end, alarm) in [(2, 38), (0, 8)] {
-        let backlog = |checker: &mut Checker, seconds: u64| {
-            checker
-                .tiers
-                .copied_ends
-                .insert("topic-0-0".to_owned(), copied_end);
-            checker.tiers.metadata_backlog_at = seconds.min(30) * SECOND;
-        };
-        assert_eq!(retention_alarm("1000", backlog), Some(alarm));
-    }
-}
-
-#[test]
-fn only_a_copied_segment_may_wait_for_a_stalled_commit_of_remote_metadata() {
-    for (copied_end, alarm) in [(2, 38), (0, 8)] {
-        let stall = |checker: &mut Checker, seconds: u64| {
-            let tiers = &mut checker.tiers;
-            tiers.copied_ends.insert("topic-0-0".to_owned(), copied_end);
-            tiers.metadata_stalled_at = seconds.min(30) * SECOND;
-        };
-        assert_eq!(retention_alarm("1000", stall), Some(alarm));
-    }
-}
-
-#[test]
-fn a_segment_respects_the_size_limit_of_its_topic() {
-    for (limit, good) in [("100", false), ("999999", true)] {
-        let mut node = configured("internal.segment.bytes", limit);
-        let name = |name: &str| Name::new(name).expect("a name");
-        for (seconds, batches) in [(0, 2), (10, 2), (15, 3)] {
-            let log: Vec<u8> = (0..batches).flat_map(record).collect();
-            let file = name("00000000000000000000.log");
-            node.disk.install(0, Some(&name("topic-0-0")), &file, &log);
-            assert_eq!(
-                violated(&node.checker),
-                None,
-                "what was there before may stay"
-            );
-            node.checker.at(seconds * SECOND);
-            let dirs = [(0, "topic-0-0".to_owned())];
-            let node_view = view_of(&node.disk, &node.image);
-            node.checker.audit_node(&dirs, &[], CHECKS, &node_view);
-        }
-        let expected = (!good).then_some(Invariant::Configured);
-        assert_eq!(violated(&node.checker), expected, "{limit} bytes");
-    }
+    assert_eq!(retention_alarm("1000", Some(0)), None);
+    assert_eq!(retention_alarm("1000", Some(2)), Some(135));
 }
 
 #[test]

@@ -26,11 +26,6 @@ impl Backlog {
         }
     }
 
-    /// One unit of the work is done.
-    pub fn decrement(&mut self, now: u64) {
-        self.observe(self.min.saturating_sub(1), now);
-    }
-
     /// The time of the last fall, or 0. What waits for the backlog is excused until then.
     #[must_use]
     pub fn fell_at(&self) -> u64 {

@@ -15,17 +15,15 @@
 //!
 //! | Owed by | Example | Grace | Stops the clock | Restarts the clock |
 //! |---|---|---|---|---|
-//! | A wake-up | A fetch whose record has arrived | 30 ms | Faults and latency of the node | |
+//! | A wake-up | Free memory for a request, a record for a fetch that then times out | 100 ms | Faults and latency of the node | |
 //! | A timer | A heartbeat, fencing, an ISR shrink | 2 s | | A pause of the node |
 //! | A node | A response, a transaction timeout | 2 s | Faults and latency of the node | Faults of what the work needs: peers, or free space |
-//! | The cluster | A metadata change, retention | 4 s | Latency of all nodes | Faults of any node or link, and of the object store if needed |
-//! | The working nodes | Phases 2 to 5 | 1 s | Latency of all nodes, also of a slow one | In phases 4 and 5, a client that gives up a connection after its broker's power loss |
+//! | The cluster | A metadata change, a download | 4 s | Latency of all nodes | Faults of any node or link, and of the object store if needed |
+//! | The working nodes | Phases 2 to 5, retention | 1 s | Latency of all nodes, also of a slow one | In phases 4 and 5, a client that gives up a connection after its broker's power loss |
 //!
 //! Free space is lacking only if another process also takes the reserve. That delays the writes of
-//! a single node's coordinators and controller (up to their timeouts), transaction timeouts, and
-//! the deletion of a tiered segment below the log start. It delays that of an uploaded one only
-//! while it keeps the node from following the metadata log. Kafka takes the directory offline
-//! instead.
+//! a single node's coordinators and controller (up to their timeouts), and transaction timeouts.
+//! Kafka takes the directory offline instead.
 //!
 //! Latency is the time in which a disk operation, job or chunk of work is in flight. It excuses at
 //! most 100 typical latencies for each chain of operations (four chains for a wake-up), so a node
@@ -37,18 +35,13 @@
 //!   until the phase ends, and the lag must fall.
 //! - In phases 4 and 5, the same holds for the lag of followers, and for the uploads and deletions
 //!   of tiered storage.
-//! - Retention may wait for the work of two cleaning passes in its log
-//!   (`LogCleanerManager.deletableLogs`).
-//! - The repair of a remote copy may wait for a follower of `__remote_log_metadata` whose lag
-//!   falls.
+//! - Those phases also go on while a consumer reaches higher offsets.
 //!
 //! A deadline is also not checked in these situations, which no report counts:
 //!
 //! | Situation | Not checked | Evidence |
 //! |---|---|---|
 //! | A segment reaches above the high watermark, as on a follower that a throttle holds | Its deletion by retention | `UnifiedLog.deletableSegments` |
-//! | A commit of `__remote_log_metadata` waits for a stuck follower in the ISR, which has a silently dropped connection to the leader | The deletion of an uploaded segment, whose copy may need a repair | `Partition.maybeIncrementLeaderHW` |
-//! | The minimum ISR of `__remote_log_metadata` needs a replica whose reserve is gone | The same | `Partition.appendRecordsToLeader` |
 //! | `controlled.shutdown.enable` is false | Write gaps in a clean shutdown; the failover may take a broker session | `BrokerServer.shutdown` |
 //! | The leader epoch changes | That the high watermark is as high at once; the wake-up of a fetch that spans the change | `Partition.makeLeader` |
 //! | A fetch needs a remote block that is not cached | That it returns records. It may wait for `remote.fetch.max.wait.ms`. | `DelayedRemoteFetch.onComplete` |

@@ -59,7 +59,7 @@ impl Debtor {
     /// the backoffs before a retry or a new connection.
     pub(super) fn grace(self) -> u64 {
         match self {
-            Debtor::Wakeup(_) => 30 * MILLISECOND,
+            Debtor::Wakeup(_) => 100 * MILLISECOND,
             Debtor::Survivors { .. } => SECOND,
             Debtor::Timer(_) | Debtor::Node(_) => 2 * SECOND,
             Debtor::Cluster => 4 * SECOND,

@@ -80,8 +80,8 @@ exemptions! {
     AbandonedRegistration = "abandoned-registration",
     /// No response shows whether an admin's change has happened.
     UnknownOutcome = "unknown-outcome",
-    /// A fetch returns no records of a partition, as Kafka does at its limit in bytes, under a quota or during a download.
-    ShortResponse = "short-response",
+    /// A fetch of several partitions returns no records of one that it must first download.
+    PendingDownload = "short-response",
     /// A replica has no record between the fetch offset and the end of what the consumer may read.
     FinalGap = "final-gap",
 }

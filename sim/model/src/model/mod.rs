@@ -1,4 +1,4 @@
-//! The state that all checkers share: the first violation, what clients were guaranteed, and the faults that limit those guarantees.
+//! The state that all checkers share: the findings, what clients were guaranteed, and the faults that limit those guarantees.
 //!
 //! Holds a model of every partition (the record at each offset) and of every record ever sent. The durability contract is: a record that
 //! acks=all acknowledged or a consumer has read survives every power loss; a record that acks=1 acknowledged survives a process crash.
@@ -7,6 +7,7 @@
 pub mod admin;
 mod clocks;
 mod compacted;
+mod consumers;
 mod corruption;
 mod deletion;
 pub mod exemptions;
@@ -23,7 +24,7 @@ mod violations;
 use std::collections::BTreeMap;
 
 use trialog_metadata::Image;
-use trialog_sim_base::Violation;
+use trialog_sim_base::Findings;
 use trialog_sim_base::ids::{GroupNo, TopicPartition, name_of};
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::RecordId;
@@ -41,7 +42,7 @@ use crate::voters::VoterHistory;
 pub struct Model {
     /// The simulated time of the current observation.
     pub now: u64,
-    violation: Option<Violation>,
+    findings: Findings,
     operations: u64,
     exemptions: BTreeMap<exemptions::Exemption, exemptions::Usage>,
 
@@ -60,6 +61,8 @@ pub struct Model {
     pub compacted: BTreeMap<TopicPartition, compacted::History>,
     /// Every record that was sent.
     pub producers: producers::Producers,
+    /// How far the consumers have read.
+    pub consumers: consumers::Consumers,
     /// The copies in the object store.
     pub tiers: tiers::Tiers,
     /// The unread records of replicated topics that a leader acknowledged with `acks=1`, by leader epoch and offset.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_sim_base::Subject;
 use trialog_sim_base::ids::TopicPartition;
-use trialog_sim_base::net::MachineId;
 
 use super::admin::{Change, FORWARDED};
 use crate::Model;
@@ -13,13 +12,6 @@ use crate::Model;
 pub struct Tiers {
     /// By the name of a partition: the greatest end of a committed copy.
     pub copied_ends: BTreeMap<String, i64>,
-    /// When each node last added a remote block to its cache.
-    pub loaded_at: BTreeMap<MachineId, u64>,
-    /// When a follower of `__remote_log_metadata` last reduced its lag.
-    pub metadata_backlog_at: u64,
-    /// When a commit of that topic last waited for a follower with a silently dropped connection, or
-    /// needed a replica without any disk space.
-    pub metadata_stalled_at: u64,
     /// The topics whose tiering properties an operator has changed.
     pub toggled: BTreeSet<String>,
     /// Those of them whose remote records the operator has given up.
@@ -69,10 +61,5 @@ impl Model {
             self.partitions
                 .may_delete(tp, start.min(self.copied_end(tp)));
         }
-    }
-
-    /// The node of `machine` has added a remote block to its cache.
-    pub fn remote_block_loaded(&mut self, machine: MachineId) {
-        self.tiers.loaded_at.insert(machine, self.now);
     }
 }

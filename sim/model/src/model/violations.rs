@@ -1,84 +1,83 @@
-//! The violation sink. It keeps the first violation of a run that no permitted rollback explains.
+//! The violation sink. It keeps the findings of a run that no rollback or leap of a clock explains.
 
-use trialog_sim_base::{Invariant, Subject, Violation};
+use trialog_sim_base::{Grade, Invariant, Rule, Strictness, Subject, Violation};
 
 use super::exemptions::Exemption;
 use crate::Model;
 
-/// The invariants that compare a deadline, a session or a lock with the true time.
-const TIMED: [Invariant; 18] = {
+/// Whether a rule compares a deadline, a session or a lock with the true time.
+fn is_timed(rule: Rule) -> bool {
     use Invariant::*;
-    [
-        Retained,
-        Late,
-        Memory,
-        Bystander,
-        BrokerSession,
-        Isr,
-        Election,
-        Throttle,
-        SelfHealing,
-        GroupOwner,
-        GroupSkip,
-        GroupFenced,
-        TransactionModel,
-        ShareDelivery,
-        ShareState,
-        DeadLetter,
-        Unexplained,
-        Authentication,
-    ]
-};
+    match rule.invariant {
+        // The timers of these invariants are their suspicions.
+        BrokerSession | Isr | Election | TransactionModel => rule.grade == Grade::Suspicion,
+        Retained | Late | Memory | Bystander | Throttle | SelfHealing | GroupOwner | GroupSkip
+        | GroupFenced | ShareDelivery | ShareState | DeadLetter | Unexplained | Authentication => {
+            true
+        }
+        _ => false,
+    }
+}
 
 impl Model {
-    /// The first violation of the run.
+    /// Sets whether a suspicion fails the run.
+    pub fn set_strictness(&mut self, strictness: Strictness) {
+        self.findings.strictness = strictness;
+    }
+
+    /// The first violation that fails the run.
     #[must_use]
     pub fn violation(&self) -> Option<&Violation> {
-        self.violation.as_ref()
+        self.findings.violation.as_ref()
     }
 
-    /// Records a violation that concerns the node, or the client that reports it. Only the first violation of a run is kept.
-    pub fn violate(&mut self, invariant: Invariant, message: String) {
-        self.violate_of(Subject::Node, invariant, message);
+    /// The first suspicion of a lenient run.
+    #[must_use]
+    pub fn suspicion(&self) -> Option<&Violation> {
+        self.findings.suspicion.as_ref()
     }
 
-    /// Records a violation that concerns `subject`. Only the first violation of a run is kept.
+    /// Records a violation that concerns the node, or the client that reports it.
+    pub fn violate(&mut self, rule: impl Into<Rule>, message: String) {
+        self.violate_of(Subject::Node, rule, message);
+    }
+
+    /// Records a violation that concerns `subject`. The run may go on after a suspicion, so its
+    /// checker must keep its state up to date.
     pub fn violate_of(
         &mut self,
         subject: impl Into<Subject>,
-        invariant: Invariant,
+        rule: impl Into<Rule>,
         message: String,
     ) {
-        let subject = subject.into();
-        if self.is_explained_by_rollback(subject, invariant) {
+        let (subject, rule) = (subject.into(), rule.into());
+        if self.is_explained_by_rollback(subject, rule.invariant) {
             self.exempt(Exemption::Rollback);
-        } else if self.clocks.has_leapt() && TIMED.contains(&invariant) {
+        } else if self.clocks.has_leapt() && is_timed(rule) {
             self.exempt(Exemption::EarlyTimeouts);
-        } else if self.violation.is_none() {
-            self.violation = Some(Violation {
-                invariant,
-                at: self.now,
-                message,
-                subject,
-            });
+        } else {
+            let violation = Violation::new(rule, self.now, subject, message);
+            self.findings.record(violation);
         }
     }
 
     /// Sets the subject of the violation that was just recorded, unless it already has a specific one.
     pub fn set_subject(&mut self, subject: Subject) {
-        if let Some(violation) = &mut self.violation
+        if let Some(violation) = &mut self.findings.violation
             && violation.subject == Subject::Node
         {
             violation.subject = subject;
         }
     }
 
-    /// Discards the violation unless it is of one of these invariants. For faults after the final read, which destroy records on purpose.
+    /// Discards what the latest event has violated, except these invariants. For faults after the
+    /// final read, which destroy records on purpose.
     pub fn retain_violation(&mut self, invariants: &[Invariant]) {
-        let discarded = self
-            .violation
-            .take_if(|violation| !invariants.contains(&violation.invariant));
-        if discarded.is_some() {
+        let is_void = |violation: &mut Violation| !invariants.contains(&violation.invariant);
+        let violation = self.findings.violation.take_if(is_void);
+        let suspicion = (self.findings.suspicion)
+            .take_if(|suspicion| suspicion.at == self.now && is_void(suspicion));
+        if violation.or(suspicion).is_some() {
             self.exempt(Exemption::DestroyedDisks);
         }
     }

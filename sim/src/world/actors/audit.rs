@@ -183,11 +183,8 @@ fn audit_derived(env: &mut Env, machine: MachineId, stopped: bool) {
     }
 }
 
-/// Checks that expired records are deleted, and that no response is overdue.
+/// Finds the expired segments, and checks that no response is overdue.
 fn audit_due(env: &mut Env, machine: MachineId) {
-    let dirs: Vec<(usize, String)> = partition_dirs(env, machine)
-        .map(|(root, dir, _)| (root, dir))
-        .collect();
     let Some(node) = env.machines[machine].node() else {
         return;
     };
@@ -217,9 +214,7 @@ fn audit_due(env: &mut Env, machine: MachineId) {
         let is_stalled = node.is_held(replica.log) && view.high_watermark < view.end;
         Some(replica.is_open() && led.is_open() && led.has_enough_replicas() && !is_stalled)
     };
-    let mut open = dirs.clone();
-    open.retain(|(_, dir)| is_open(dir) == Some(true));
-    env.host
-        .checker
-        .audit_node(&dirs, &open, checks, &node_view);
+    let dirs = partition_dirs(env, machine).map(|(root, dir, _)| (root, dir));
+    let open = Vec::from_iter(dirs.filter(|(_, dir)| is_open(dir) == Some(true)));
+    env.host.checker.audit_node(&open, checks, &node_view);
 }

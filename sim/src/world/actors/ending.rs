@@ -30,6 +30,10 @@ use crate::world::host::{Env, FINAL_READER, Simulation, clients};
 /// within as many.
 const PROGRESS_WITHIN: u64 = 60 * SECOND;
 
+/// Consumers that advance extend a phase by at most this much. A producer that retries forever
+/// would otherwise keep them advancing.
+const READING_MAX: u64 = 900 * SECOND;
+
 /// The longest time, in nanoseconds, for which clients continue if they have too few operations.
 const FAULT_FREE_MAX: u64 = 60 * SECOND;
 
@@ -90,6 +94,7 @@ impl Ending {
 
     fn drain(&mut self, env: &mut Env) {
         env.host.lags.reset();
+        env.host.checker.consumers.reset();
         self.tiering = None;
         env.stage = Stage::Drain { since: env.now };
         env.set_timer::<Self>(env.now + 20 * MILLISECOND);
@@ -126,6 +131,10 @@ impl Ending {
             && env.with(|disks: &mut FiniteDisks, env| disks.awaits_deletion(env));
         match env.stage {
             Stage::Safety | Stage::Liveness | Stage::FaultFree { .. } | Stage::Over => {}
+            // A restart would clear a retention that is stuck.
+            Stage::Drain { .. } if resting && env.host.checker.awaits_retention() => {
+                self.drain(env)
+            }
             Stage::Drain { .. } if resting && !self.faults.is_empty() => self.inject_drained(env),
             Stage::Drain { .. } if resting => self.read_everything(env),
             Stage::LastRead { .. } if resting && !awaits_deletion => {
@@ -148,7 +157,8 @@ impl Ending {
         }
     }
 
-    /// The load has ended, so the phase must end, or a backlog must fall, within each timeout.
+    /// The load has ended, so within each timeout the phase must end, a backlog must fall, or a
+    /// consumer must advance.
     fn overdue(&mut self, env: &Env) -> Option<Overdue> {
         let (Stage::Drain { since } | Stage::LastRead { since }) = env.stage else {
             return None;
@@ -157,6 +167,11 @@ impl Ending {
         let mut end = env.host.lags.excuse(phase_end(env, since)).excused_until(
             env.host.clients.dead_connection_closed_at,
             "a client's dead connection",
+        );
+        let advanced_at = env.host.checker.consumers.advanced_at();
+        end = end.excused_until(
+            advanced_at.min(since + READING_MAX),
+            "a consumer's progress",
         );
         // The last writes still add to these backlogs.
         if env.now > since + PROGRESS_WITHIN / 2 {

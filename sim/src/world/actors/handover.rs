@@ -63,7 +63,9 @@ impl Handovers {
             })?
         });
         if let Some(message) = problem {
-            env.host.checker.violate(Invariant::Progress, message);
+            env.host
+                .checker
+                .violate(Invariant::Progress.suspected(), message);
         }
     }
 

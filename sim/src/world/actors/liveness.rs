@@ -9,7 +9,8 @@
 //! In each phase, the controller, leaders and ISRs must converge, and every partition must serve a
 //! write and a read, or an offset commit. Then every working broker must return a producer id, and
 //! validate a new topic with a replica on each broker, including a stopped one. Each goal may take
-//! the timeouts that can expire on its way; a violation lists them.
+//! the timeouts that can expire on its way; a violation lists them. A late goal is only a
+//! suspicion, until it is so late that it counts as a stall.
 
 mod goals;
 mod outage;
@@ -21,7 +22,7 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::plain;
-use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_base::{Grade, Invariant, Subject};
 use trialog_sim_client::admin::Admin;
 use trialog_sim_client::admin::replication::Replication;
 use trialog_sim_client::probe::{Probe, Targets};
@@ -43,6 +44,9 @@ use timeouts::{Timeouts, probe_timeout};
 
 /// How often the current goal is checked, in nanoseconds.
 const CHECK_INTERVAL: u64 = 50 * MILLISECOND;
+
+/// A goal that is overdue by this much is a stall that does not end.
+const STALL_TIMEOUT: u64 = 120 * SECOND;
 
 /// After this long behind a replication throttle in one phase, the throttles are removed: the load may exceed their rate.
 const THROTTLED_TIME_MAX: u64 = 5 * SECOND;
@@ -240,13 +244,14 @@ impl Liveness {
                 .excuse(goal)
                 .excused_until(paused_at, "the load");
         }
-        let Some(overdue) = env.host.checker.overdue(goal) else {
-            return self.keep_checking(env, state);
-        };
-        let message = format!("{}, {unmet}: {overdue} ({timeouts})", state.situation());
-        env.host
-            .checker
-            .violate_of(subject, Invariant::Progress, message);
+        let stall = env.host.checker.overdue(goal.within(STALL_TIMEOUT));
+        if let Some(overdue) = stall.or_else(|| env.host.checker.overdue(goal)) {
+            let grade = stall.map_or(Grade::Suspicion, |_| Grade::Harm);
+            let message = format!("{}, {unmet}: {overdue} ({timeouts})", state.situation());
+            let rule = Invariant::Progress.graded(grade);
+            env.host.checker.violate_of(subject, rule, message);
+        }
+        self.keep_checking(env, state);
     }
 
     fn goal_reached(&mut self, env: &mut Env, mut state: PhaseState) {

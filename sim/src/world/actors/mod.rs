@@ -23,11 +23,12 @@ pub mod transactions;
 use trialog_sim_check_cluster::stray_deletions::StrayDeletions;
 use trialog_sim_env::Actor;
 use trialog_sim_env::inject::Injector;
+use trialog_sim_machine::Machine;
 
 use super::host::Simulation;
 
 /// The actors, in the order in which they start and observe signals. A change of the order changes the hashes of runs.
-pub fn all() -> Vec<Box<dyn Actor<Simulation>>> {
+pub fn all(machines: &[Machine]) -> Vec<Box<dyn Actor<Simulation>>> {
     vec![
         actor::<Injector>(),
         actor::<liveness::Liveness>(),
@@ -48,7 +49,7 @@ pub fn all() -> Vec<Box<dyn Actor<Simulation>>> {
         actor::<inject::Disasters>(),
         actor::<inject::LostMetadata>(),
         actor::<invalid_inits::InvalidInits>(),
-        actor::<tiering::Tiering>(),
+        Box::new(tiering::Tiering::new(machines[0].config())),
         actor::<inject::FileDamage>(),
         actor::<tiering::StoreOperator>(),
         actor::<tiering::Toggles>(),

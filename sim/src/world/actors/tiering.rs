@@ -7,6 +7,7 @@ mod toggles;
 
 use std::collections::BTreeMap;
 
+use trialog_base::config::Config;
 use trialog_base::event::Event as NodeEvent;
 use trialog_base::io::Effect;
 use trialog_base::object::{ObjectOp, ObjectRequest};
@@ -20,7 +21,6 @@ use trialog_sim_check::tiered::TieredModel;
 use trialog_sim_env::store::{Caller, InFlight, Requests};
 use trialog_sim_env::{Actor, Hook, Signal, Stage};
 
-use crate::plan::Plan;
 use crate::world::host::{Env, Simulation, node_view};
 pub use damage::ObjectFault;
 use mounts::Mount;
@@ -31,7 +31,7 @@ const AUDIT_INTERVAL: u64 = 200 * MILLISECOND;
 
 #[derive(Clone, Debug, Default)]
 pub struct Tiering {
-    /// The run has a plan with tiered storage. Scenarios get the store without its checker.
+    /// The nodes have tiered storage.
     is_checked: bool,
     /// When the log starts of each node are audited next.
     audits: BTreeMap<MachineId, u64>,
@@ -47,10 +47,6 @@ pub struct Tiering {
 }
 
 impl Actor<Simulation> for Tiering {
-    fn start(&mut self, env: &mut Env, _: &Plan) {
-        self.is_checked = env.machines[0].config().remote_log_storage_system_enable();
-    }
-
     fn hooks(&self) -> &'static [Hook] {
         if self.is_checked {
             &[Hook::Handled, Hook::Event, Hook::Effect]
@@ -64,7 +60,6 @@ impl Actor<Simulation> for Tiering {
         let checked = match *signal {
             Signal::Handled => self.check_step(env, machine),
             Signal::Event(event) if *event == loaded => {
-                env.host.checker.remote_block_loaded(machine);
                 self.model.check_cache(&env.machines[machine])
             }
             Signal::Effect(effect) => {
@@ -125,6 +120,13 @@ impl Actor<Simulation> for Tiering {
 }
 
 impl Tiering {
+    pub fn new(config: &Config) -> Tiering {
+        Tiering {
+            is_checked: config.remote_log_storage_system_enable(),
+            ..Tiering::default()
+        }
+    }
+
     pub fn mount(&self, machine: MachineId) -> Mount {
         self.mounts.get(&machine).copied().unwrap_or_default()
     }
@@ -170,8 +172,13 @@ impl Tiering {
             return Ok(());
         };
         *next_audit = env.now + AUDIT_INTERVAL;
-        self.model
-            .audit_starts(&node_view(&env.machines, at, node), &env.host.checker)
+        let node_view = node_view(&env.machines, at, node);
+        if let Err(message) = self.model.audit_starts(&node_view, &env.host.checker) {
+            env.host
+                .checker
+                .violate(Invariant::Tiered.suspected(), message);
+        }
+        Ok(())
     }
 
     fn report(&self, env: &mut Env, checked: Result<(), String>) {

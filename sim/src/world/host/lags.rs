@@ -1,18 +1,13 @@
 //! Finds the followers that have a backlog, and measures whether it falls.
 //!
 //! A follower trails if it has fetched records since the previous sample, but still lacks some that
-//! its leader had then. One that is stuck does not trail, so it excuses nothing, unless the network
-//! has silently dropped its connection.
+//! its leader had then. One that is stuck does not trail, so it excuses nothing.
 
 use std::collections::BTreeMap;
 
-use trialog_base::config::tiering::METADATA_TOPIC;
-use trialog_metadata::Resource;
 use trialog_sim_base::clock::SECOND;
-use trialog_sim_base::net::Net;
 use trialog_sim_env::newest;
 use trialog_sim_machine::{Machine, machine_of};
-use trialog_sim_model::Model;
 use trialog_sim_model::ledger::{Backlog, Obligation};
 use trialog_wire::ids::{PartitionIndex, Uuid};
 
@@ -30,23 +25,17 @@ pub struct Lags {
     ends: BTreeMap<Follower, (i64, i64)>,
     /// The lag of each follower that has trailed since the last reset.
     backlogs: BTreeMap<Follower, Backlog>,
-    /// The same for the remote metadata, since the follower last caught up.
-    of_remote_metadata: BTreeMap<Follower, Backlog>,
     trailing_samples: u32,
 }
 
 impl Lags {
     /// Takes a sample if one is due.
-    pub fn sample(&mut self, machines: &[Machine], net: &Net, model: &mut Model) {
-        if model.now < self.next_sample_at || machines.len() == 1 {
+    pub fn sample(&mut self, machines: &[Machine], now: u64) {
+        if now < self.next_sample_at || machines.len() == 1 {
             return;
         }
-        self.next_sample_at = model.now + INTERVAL;
+        self.next_sample_at = now + INTERVAL;
         let before = std::mem::replace(&mut self.ends, log_ends(machines));
-        let remote_metadata = newest(machines).and_then(|image| image.topics.id(METADATA_TOPIC));
-        if remote_metadata_needs_full_disk(machines, model.now) {
-            model.tiers.metadata_stalled_at = model.now;
-        }
         let mut any_trails = false;
         for (follower, (end, leader_end)) in &self.ends {
             let lag = (leader_end - end).max(0).unsigned_abs();
@@ -56,29 +45,9 @@ impl Lags {
             {
                 any_trails = true;
                 self.backlogs.entry(*follower).or_insert(Backlog::new(lag));
-                if Some(follower.0) == remote_metadata {
-                    let backlog = self
-                        .of_remote_metadata
-                        .entry(*follower)
-                        .or_insert(Backlog::new(u64::MAX));
-                    backlog.observe(lag, model.now);
-                    let fell_at = &mut model.tiers.metadata_backlog_at;
-                    *fell_at = backlog.fell_at().max(*fell_at);
-                }
-            } else if lag == 0 {
-                self.of_remote_metadata.remove(follower);
-            }
-            let is_stuck = before
-                .get(follower)
-                .is_some_and(|(from, target)| from == end && end < target);
-            if is_stuck
-                && Some(follower.0) == remote_metadata
-                && holds_commits(*follower, machines, net)
-            {
-                model.tiers.metadata_stalled_at = model.now;
             }
             if let Some(backlog) = self.backlogs.get_mut(follower) {
-                backlog.observe(lag, model.now);
+                backlog.observe(lag, now);
             }
         }
         self.trailing_samples += u32::from(any_trails);
@@ -100,37 +69,6 @@ impl Lags {
         let fell_at = self.backlogs.values().map(Backlog::fell_at).max();
         obligation.excused_until(fell_at.unwrap_or(0), "a follower's falling backlog")
     }
-}
-
-/// Whether a stuck follower is in the ISR, and has a silently dropped connection to its leader. As
-/// in Kafka, it then holds the high watermark until its fetch times out or the ISR shrinks.
-fn holds_commits((topic, index, node): Follower, machines: &[Machine], net: &Net) -> bool {
-    newest(machines)
-        .and_then(|image| image.topics.partition(topic, index))
-        .filter(|partition| partition.isr.contains(&node))
-        .and_then(|partition| machine_of(node).zip(machine_of(partition.leader.0)))
-        .is_some_and(|(follower, leader)| net.uses_lost(follower, leader))
-}
-
-/// Whether an ISR of the remote metadata cannot spare a member whose disk has no space, not even in
-/// its reserve. Kafka takes that replica offline, and `Partition.appendRecordsToLeader` rejects writes.
-fn remote_metadata_needs_full_disk(machines: &[Machine], now: u64) -> bool {
-    let Some((image, topic)) =
-        newest(machines).and_then(|image| Some((image, image.topics.by_name(METADATA_TOPIC)?)))
-    else {
-        return false;
-    };
-    let configs = image.config(&Resource::topic(topic.name.clone()));
-    let min_isr = configs
-        .get("min.insync.replicas")
-        .and_then(|count| count.parse().ok());
-    let is_full = |node: &i32| {
-        let machine = machine_of(*node).and_then(|at| machines.get(at));
-        machine.is_some_and(|machine| machine.contended_until > now)
-    };
-    topic.partitions.values().any(|partition| {
-        partition.isr.len() <= min_isr.unwrap_or(1) && partition.isr.iter().any(is_full)
-    })
 }
 
 fn log_ends(machines: &[Machine]) -> BTreeMap<Follower, (i64, i64)> {

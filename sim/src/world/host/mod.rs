@@ -11,8 +11,8 @@ use trialog_base::io::{Effect, Input, Parts};
 use trialog_coordinator::TraceEvent;
 use trialog_group::Groups;
 use trialog_metadata::Image;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role, is_probe};
+use trialog_sim_base::{Invariant, Rule};
 use trialog_sim_check::{Checker, healing};
 use trialog_sim_env::{Host, Speed};
 use trialog_sim_machine::Machine;
@@ -63,8 +63,8 @@ impl Simulation {
 impl Host for Simulation {
     type Plan = Plan;
 
-    fn violate(&mut self, invariant: Invariant, message: String) {
-        self.checker.violate(invariant, message);
+    fn violate(&mut self, rule: impl Into<Rule>, message: String) {
+        self.checker.violate(rule, message);
     }
 
     fn on_client_event(env: &mut Env, client: ClientId, conn: ConnId, event: ToClient) {
@@ -79,7 +79,7 @@ impl Host for Simulation {
         let Simulation { checker, lags, .. } = &mut env.host;
         checker.ledger.advance(&env.machines, env.now, next);
         checker.at(next);
-        lags.sample(&env.machines, &env.net, checker);
+        lags.sample(&env.machines, next);
     }
 
     fn on_operation(&mut self, machine: MachineId, duration: u64, speed: Speed) {
@@ -141,7 +141,7 @@ impl Host for Simulation {
         }
     }
 
-    fn after_effects(env: &mut Env, machine: MachineId) {
+    fn before_effects(env: &mut Env, machine: MachineId) {
         let (machines, host) = (&env.machines, &mut env.host);
         let offset = |machine: &Machine| {
             machine

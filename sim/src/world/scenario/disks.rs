@@ -155,6 +155,9 @@ impl Runner {
         let result = self
             .env
             .with(|disasters: &mut Disasters, env| disasters.destroy_disks(env, machine, fault));
+        if result.is_ok() {
+            self.env.host.checker.disks_destroyed(machine);
+        }
         result.err().unwrap_or("done").to_owned()
     }
 
@@ -174,6 +177,7 @@ impl Runner {
             return "the node is running".to_owned();
         }
         self.env.machines[machine].reformat();
+        self.env.host.checker.disks_destroyed(machine);
         "done".to_owned()
     }
 

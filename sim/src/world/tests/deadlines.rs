@@ -55,7 +55,7 @@ fn a_node_that_is_always_busy_becomes_overdue() {
     let response = Debtor::Node(0).owes_since(SECOND);
     assert_eq!(last_permitted_ms(&ledger, response), Some(4053));
     let wakeup = Debtor::Wakeup(0).owes_since(SECOND);
-    assert_eq!(last_permitted_ms(&ledger, wakeup), Some(1030 + 4 * 53));
+    assert_eq!(last_permitted_ms(&ledger, wakeup), Some(1100 + 4 * 53));
     assert_eq!(
         ledger
             .overdue(response, 5 * SECOND)
@@ -85,6 +85,28 @@ fn the_wait_of_a_client_on_a_dead_connection_does_not_count() {
             broken(&world) == Some(Invariant::Progress)
         });
         assert_eq!(first, Some(alarm), "{fault}");
+    }
+}
+
+#[test]
+fn the_final_deadline_restarts_while_a_consumer_reaches_higher_offsets() {
+    // A consumer that backs off after the errors of other partitions advances slowly. One that reads
+    // the same offsets again does not advance.
+    for (offset_max, alarm) in [(0, 140), (200, 200 + 140), (i64::MAX, 900 + 140)] {
+        let mut world = started();
+        world.fault(&[0], Fault::ProcessCrash, PowerLoss::Drawn);
+        let since = world.env.now;
+        world.env.stage = Stage::Drain { since };
+        let first = (0..2000).find(|seconds: &i64| {
+            let env = &mut world.env;
+            env.now = since + seconds.unsigned_abs() * SECOND;
+            env.host.checker.at(env.now);
+            let offset = offset_max.min(*seconds);
+            (env.host.checker.consumers).note_position("c0", T, offset, env.now);
+            env.with(|ending: &mut Ending, env| ending.check_progress(env));
+            broken(&world) == Some(Invariant::Progress)
+        });
+        assert_eq!(first, Some(alarm), "up to {offset_max}");
     }
 }
 

@@ -178,7 +178,13 @@ pub fn simulate(
     scenarios.retain(|(_, incident, _)| args.selects(*incident));
     let cells = scenarios.iter().map(|(class, incident, _)| {
         // The state topics belong to classes like all others.
-        let source = Source::of_incident(*incident, None, &class.overrides(), Load::Records);
+        let source = Source::of_incident(
+            *incident,
+            None,
+            &class.overrides(),
+            Load::Records,
+            args.strict,
+        );
         Ok(Cell {
             incident: *incident,
             label: class.to_string(),

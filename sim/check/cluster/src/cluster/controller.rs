@@ -27,7 +27,7 @@ use super::isr::Proposals;
 use super::metadata::{Metadata, changed, created, min_isr, topic_config};
 use super::partitions::{self, Change};
 use super::sessions::Sessions;
-use super::{Checked, Context, PartitionId, cordons, defaults, ensure};
+use super::{Checked, Context, PartitionId, cordons, defaults, ensure, suspect_unless};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ControllerModel {
@@ -124,7 +124,7 @@ impl ControllerModel {
             term.healing
                 .election_due_since
                 .take_if(|since| *since < reply.call.at);
-            term.check_balance(cx)?;
+            term.check_balance(cx);
         }
         term.last_heartbeat_at = reply.call.at;
         Ok(())
@@ -177,7 +177,8 @@ impl ControllerModel {
             term.check_idle()?;
         }
         let idle_since = *term.idle_since.get_or_insert(cx.now);
-        self.sessions.check_idle(cx, &term.metadata, idle_since)
+        self.sessions.check_idle(cx, &term.metadata, idle_since);
+        Ok(())
     }
 }
 
@@ -431,13 +432,14 @@ impl Term {
     }
 
     /// Heartbeats drive the automatic rebalance, so one must have run between two heartbeats that are an interval apart.
-    fn check_balance(&mut self, cx: Context<'_>) -> Checked {
+    fn check_balance(&mut self, cx: Context<'_>) {
         let Some(interval) = rebalance_interval(cx) else {
-            return Ok(());
+            return;
         };
         for ((topic, index), since) in &mut self.imbalanced {
             let since = *since.get_or_insert(cx.now);
-            ensure!(
+            suspect_unless!(
+                cx,
                 self.last_heartbeat_at <= since + interval + interval / 1000,
                 Election,
                 "the preferred replica of {}-{index} has been in sync for {} ms, and no automatic rebalance has elected it",
@@ -445,7 +447,6 @@ impl Term {
                 cx.ms_since(since)
             );
         }
-        Ok(())
     }
 }
 

@@ -20,7 +20,7 @@ use trialog_wire::wire::{
     vote_request,
 };
 
-use super::{Checked, Context, ensure};
+use super::{Checked, Context, ensure, suspect_unless};
 
 const FETCH_TIMEOUT: BrokerKey<i64> = broker_key::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS;
 /// A dynamic voter without its vote files skips so many epochs after that of some voter's log.
@@ -223,7 +223,7 @@ impl VoterModel {
                 self.role.epoch
             );
             if epoch == self.role.epoch && !cx.may_step_down() {
-                self.check_leader_lost(cx, history)?;
+                self.check_leader_lost(cx, history);
             }
             *highest_epoch = epoch.max(*highest_epoch);
             self.role = Role {
@@ -279,7 +279,7 @@ impl VoterModel {
         followers.map(|(replica, _)| *replica).chain(local)
     }
 
-    fn check_leader_lost(&self, cx: Context<'_>, history: &VoterHistory) -> Checked {
+    fn check_leader_lost(&self, cx: Context<'_>, history: &VoterHistory) {
         let (role, id, timeout) = (&self.role, cx.id, cx.duration(FETCH_TIMEOUT));
         let (voters, local) = (history.in_force(cx.machine), cx.machine.replica());
         let record = history.record_in_force(cx.machine);
@@ -294,7 +294,8 @@ impl VoterModel {
                     .iter()
                     .filter(|(_, follower)| is_recent(follower.fetched_at))
                     .map(|(replica, _)| *replica);
-                ensure!(
+                suspect_unless!(
+                    cx,
                     !is_recent(role.since) && !voters.is_majority(fetching.chain([local])),
                     Election,
                     "node {id} resigned as quorum leader although a majority had fetched within 1.5 fetch timeouts"
@@ -302,7 +303,8 @@ impl VoterModel {
             }
             Some(leader) => {
                 let contact = role.fetched_at.unwrap_or(role.since);
-                ensure!(
+                suspect_unless!(
+                    cx,
                     cx.may_have_elapsed(contact, timeout)
                         || role.suspects_leader
                         || !self.resignations.is_empty(),
@@ -313,7 +315,6 @@ impl VoterModel {
             }
             None => {}
         }
-        Ok(())
     }
 
     fn check_grant(&self, cx: Context<'_>, vote: &vote_request::PartitionData) -> Checked {
@@ -331,7 +332,8 @@ impl VoterModel {
                     .filter(|_| !self.role.suspects_leader)
                     .is_some_and(|at| !cx.may_have_elapsed(at, cx.duration(FETCH_TIMEOUT)))
         });
-        ensure!(
+        suspect_unless!(
+            cx,
             !has_live_leader,
             Election,
             "node {id} supported candidate {candidate} although its quorum leader is alive"

@@ -6,7 +6,7 @@ use trialog_sim_model::traffic::{Call, Reply, Traffic};
 use trialog_wire::ids::{ConnId, NodeId};
 use trialog_wire::wire::{BrokerHeartbeatRequest, ErrorCode};
 
-use super::{Checked, Context, ensure, ensure_in_time};
+use super::{Checked, Context, ensure, suspect_if_overdue};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct HeartbeatModel {
@@ -91,7 +91,7 @@ impl HeartbeatModel {
         self.next.take_if(|next| next.conn == conn);
     }
 
-    pub fn stepped(&mut self, cx: Context<'_>, traffic: &Traffic) -> Checked {
+    pub fn stepped(&mut self, cx: Context<'_>, traffic: &Traffic) {
         self.next.take_if(|next| {
             !cx.node.is_ready()
                 || cx.disk_was_full
@@ -106,7 +106,7 @@ impl HeartbeatModel {
                     != next.broker_epoch
         });
         if let Some(next) = &self.next {
-            ensure_in_time!(
+            suspect_if_overdue!(
                 cx,
                 cx.timer(next.due),
                 BrokerSession,
@@ -114,6 +114,5 @@ impl HeartbeatModel {
                 cx.id
             );
         }
-        Ok(())
     }
 }

@@ -15,7 +15,7 @@ use trialog_wire::wire::{ErrorCode, FetchRequest, Parts, ProduceRequest, Str, ba
 
 use super::joining::NewPosition;
 use super::metadata::{min_isr, minus};
-use super::{Checked, Context, PartitionId, ensure, ensure_in_time};
+use super::{Checked, Context, PartitionId, ensure, suspect_if_overdue, suspect_unless};
 
 const LAG_MAX: BrokerKey<i64> = broker_key::REPLICA_LAG_TIME_MAX_MS;
 /// How often the model looks for lagging followers.
@@ -234,7 +234,7 @@ impl IsrModel {
 
     pub fn stepped(&mut self, cx: Context<'_>, proposals: &mut Proposals) -> Checked {
         for position in self.new_positions.drain(..) {
-            position.check(cx)?;
+            position.check(cx);
         }
         let is_sample_due = cx.now >= self.sampled_at + SAMPLE_INTERVAL;
         let has_verified = self.verifying.iter().any(|(topic, index)| {
@@ -261,6 +261,7 @@ impl IsrModel {
             self.blocked_at = cx.now;
         }
         for replica in cx.node.partitions().iter() {
+            let cx = cx.about(&replica.topic, replica.index.0);
             let locate = |alarm: super::Alarm| alarm.in_partition(&replica.topic, replica.index.0);
             self.check_read_only(cx, replica, proposals)
                 .map_err(locate)?;
@@ -392,7 +393,7 @@ impl IsrModel {
                 if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
                     && let Some(position) = fetch.positions.get(&id)
                 {
-                    check_out_of_range(cx, id, position)?;
+                    check_out_of_range(cx, id, position);
                 }
             }
             for data in topic.partitions.iter().filter(|data| {
@@ -470,7 +471,8 @@ impl IsrModel {
                 cx.id
             );
             if let Some(at) = follower.caught_up_at {
-                ensure!(
+                suspect_unless!(
+                    cx,
                     cx.may_have_elapsed(at, cx.duration(LAG_MAX)),
                     Isr,
                     "leader {} removes broker {removed} from the ISR although it was caught up {} ms ago",
@@ -546,7 +548,7 @@ impl IsrModel {
                 let shrink = cx
                     .timer(since + lag)
                     .excused_until(self.blocked_at, "a blocked ISR change");
-                ensure_in_time!(
+                suspect_if_overdue!(
                     cx,
                     shrink.within(lag / 2),
                     Isr,
@@ -625,12 +627,13 @@ fn check_replicable(cx: Context<'_>, id: PartitionId, epoch: i32, records: &Part
 
 /// A follower whose last record is of the current epoch has it from this leader. So its offset is not
 /// beyond the log end, even if it has synced that record before the leader has.
-fn check_out_of_range(cx: Context<'_>, id: PartitionId, position: &Position) -> Checked {
+fn check_out_of_range(cx: Context<'_>, id: PartitionId, position: &Position) {
     let log = replica(cx, id)
         .filter(|replica| replica.usable(Some(LeaderEpoch(position.epoch))).is_ok())
         .and_then(|replica| cx.node.store().view(replica.log));
     if let Some(log) = log.filter(|_| position.last_epoch == position.epoch) {
-        ensure!(
+        suspect_unless!(
+            cx,
             position.offset < log.start.0,
             Protocol,
             "leader {} rejects offset {} of a follower as out of range, although it has sent the record before it",
@@ -638,7 +641,6 @@ fn check_out_of_range(cx: Context<'_>, id: PartitionId, position: &Position) -> 
             position.offset
         );
     }
-    Ok(())
 }
 
 fn replica(cx: Context<'_>, (topic, index): PartitionId) -> Option<&Partition> {

@@ -3,10 +3,9 @@
 //! Otherwise a follower that is slower than the ISR never joins it under steady writes. Few runs
 //! have both, but the leader's decision shows in the step that records a fetch from its log end.
 
-use trialog_partition::Partition;
 use trialog_wire::ids::{NodeId, Offset, PartitionIndex, Uuid};
 
-use super::{Checked, Context, PartitionId, ensure};
+use super::{Context, PartitionId, suspect_unless};
 
 /// A new position of a follower outside the ISR, in the fetch that the current step receives.
 #[derive(Clone, Debug)]
@@ -43,21 +42,18 @@ impl NewPosition {
     }
 
     /// Checks the leader after that step.
-    pub fn check(&self, cx: Context<'_>) -> Checked {
+    pub fn check(&self, cx: Context<'_>) {
         let (topic, index) = self.partition;
         let Some(replica) = cx.node.partitions().find(topic, PartitionIndex(index)) else {
-            return Ok(());
+            return;
         };
-        self.check_awaited(cx, replica)
-            .map_err(|alarm| alarm.in_partition(&replica.topic, index))
-    }
-
-    fn check_awaited(&self, cx: Context<'_>, replica: &Partition) -> Checked {
+        let cx = cx.about(&replica.topic, index);
         let must_wait = cx.node.image().offset == self.metadata
             && replica.usable(None).is_ok()
             && replica.fetch_offset(self.follower) == Some(self.offset)
             && self.offset >= replica.written();
-        ensure!(
+        suspect_unless!(
+            cx,
             !must_wait || replica.is_joining(self.follower),
             Progress,
             "the high watermark of leader {} does not wait for broker {}, which has reached the log end {} and may join the ISR",
@@ -65,6 +61,5 @@ impl NewPosition {
             self.follower,
             self.offset
         );
-        Ok(())
     }
 }

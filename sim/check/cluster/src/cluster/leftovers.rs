@@ -6,7 +6,7 @@ use trialog_sim_model::Log;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::replicas::{ReplicaHistory, ReplicaId};
 
-use super::{Checked, Context, ensure_in_time};
+use super::{Context, suspect_if_overdue};
 use crate::replicas::REMOVAL_TIMEOUT;
 
 #[derive(Clone, Debug, Default)]
@@ -18,12 +18,12 @@ pub(super) struct Leftovers {
 }
 
 impl Leftovers {
-    pub fn audit(&mut self, cx: Context<'_>, history: &ReplicaHistory) -> Checked {
+    pub fn audit(&mut self, cx: Context<'_>, history: &ReplicaHistory) {
         let open = cx.node.partitions().iter().filter(|it| it.is_open());
         self.opened.extend(open.map(Log::of));
         let previous = std::mem::take(&mut self.unassigned);
         if cx.may_step_down() {
-            return Ok(());
+            return;
         }
         let disk = &cx.machine.disk;
         for &log in &self.opened {
@@ -44,7 +44,7 @@ impl Leftovers {
             let removal = Debtor::Node(cx.at)
                 .owes_since(since)
                 .within(REMOVAL_TIMEOUT);
-            ensure_in_time!(
+            suspect_if_overdue!(
                 cx,
                 removal,
                 Assignment,
@@ -52,6 +52,5 @@ impl Leftovers {
                 cx.id
             );
         }
-        Ok(())
     }
 }

@@ -20,6 +20,7 @@ mod retries;
 mod sessions;
 mod throttles;
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use trialog_base::config::BrokerKey;
@@ -29,7 +30,7 @@ use trialog_core::node::Node;
 use trialog_group::Groups;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::{MachineId, is_probe};
-use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_base::{Rule, Subject};
 use trialog_sim_machine::Machine;
 use trialog_sim_model::Model;
 use trialog_sim_model::coverage::Coverage;
@@ -85,12 +86,16 @@ struct Context<'a> {
     internal_topics: &'a [(Str, i16)],
     /// Whether a disk operation of this incarnation has run out of space.
     disk_was_full: bool,
+    /// Receives the first suspicion, if rules are checked.
+    suspicion: Option<&'a OnceCell<Alarm>>,
+    /// The partition that a suspicion concerns.
+    partition: Option<(&'a str, i32)>,
 }
 
 /// A violated rule.
 #[derive(Clone, Debug)]
 struct Alarm {
-    invariant: Invariant,
+    rule: Rule,
     /// As `topic-index`.
     partition: Option<String>,
     message: String,
@@ -104,7 +109,7 @@ macro_rules! ensure {
         let holds: bool = $condition;
         if !holds {
             return Err($crate::cluster::Alarm {
-                invariant: trialog_sim_base::Invariant::$invariant,
+                rule: trialog_sim_base::Invariant::$invariant.into(),
                 partition: None,
                 message: format!($($message)+),
             });
@@ -113,15 +118,28 @@ macro_rules! ensure {
 }
 use ensure;
 
-/// Returns an [`Alarm`] if the obligation is overdue.
-macro_rules! ensure_in_time {
-    ($cx:expr, $obligation:expr, $invariant:ident, $($message:tt)+) => {
-        if let Some(overdue) = $cx.ledger.overdue($obligation, $cx.now) {
-            $crate::cluster::ensure!(false, $invariant, "{}: {overdue}", format_args!($($message)+));
+/// Notes a suspicion unless the condition holds. The models go on, because the run may.
+macro_rules! suspect_unless {
+    ($cx:expr, $condition:expr, $invariant:ident, $($message:tt)+) => {
+        let holds: bool = $condition;
+        if !holds {
+            let rule = trialog_sim_base::Invariant::$invariant.suspected();
+            $cx.suspect(rule, format!($($message)+));
         }
     };
 }
-use ensure_in_time;
+use suspect_unless;
+
+/// Notes a suspicion if the obligation is overdue.
+macro_rules! suspect_if_overdue {
+    ($cx:expr, $obligation:expr, $invariant:ident, $($message:tt)+) => {
+        if let Some(overdue) = $cx.ledger.overdue($obligation, $cx.now) {
+            let rule = trialog_sim_base::Invariant::$invariant.suspected();
+            $cx.suspect(rule, format!("{}: {overdue}", format_args!($($message)+)));
+        }
+    };
+}
+use suspect_if_overdue;
 
 impl Check for ClusterChecker {
     fn on_input(&mut self, step: &Step<'_>, input: &Input, model: &mut Model) {
@@ -208,11 +226,9 @@ impl ClusterChecker {
         effects: &[Effect],
         model: &mut Model,
     ) {
-        if let Some(cx) = Context::new(at, machines, &model.ledger, model.now)
-            && let Err(alarm) = self.check_step(at, cx, effects, &model.voters)
-        {
-            alarm.report(model);
-        }
+        check(at, machines, model, |cx, model| {
+            self.check_step(at, cx, effects, &model.voters)
+        });
         if let Some(cx) = Context::new(at, machines, &model.ledger, model.now)
             && let Some(process) = self.processes.get_mut(&at)
         {
@@ -250,11 +266,11 @@ impl ClusterChecker {
     /// Runs the checks that read the disks.
     fn audit(&mut self, machines: &[Machine], model: &mut Model) {
         for (at, process) in &mut self.processes {
-            if let Some(cx) = Context::new(*at, machines, &model.ledger, model.now)
-                && !process.disk_was_full
-                && let Err(alarm) = process.leftovers.audit(cx, model.replicas())
-            {
-                alarm.report(model);
+            if !process.disk_was_full {
+                check(*at, machines, model, |cx, model| {
+                    process.leftovers.audit(cx, model.replicas());
+                    Ok(())
+                });
             }
         }
     }
@@ -276,12 +292,12 @@ impl ClusterChecker {
         if has_peers {
             process.isr.stepped(cx, &mut self.proposals)?;
             process.controller.stepped(cx, &self.proposals)?;
-            process.controller.sessions.probes.stepped(cx, effects)?;
-            process.retries.stepped(cx)?;
+            process.controller.sessions.probes.stepped(cx, effects);
+            process.retries.stepped(cx);
             if let Some(reply) = process.received.take() {
-                process.throttles.response_received(cx, &reply)?;
+                process.throttles.response_received(cx, &reply);
             }
-            process.throttles.stepped(cx)?;
+            process.throttles.stepped(cx);
             process
                 .elections
                 .stepped(cx, voters, &mut self.quorum_epoch)?;
@@ -298,13 +314,32 @@ impl ClusterChecker {
                         process.controller.broker_response_sent(cx, &reply)?;
                         process.elections.response_sent(cx, &reply)?;
                         process.isr.response_sent(cx, &reply)?;
-                        process.throttles.response_sent(cx, &reply)?;
+                        process.throttles.response_sent(cx, &reply);
                     }
                 }
                 None => {}
             }
         }
-        process.heartbeats.stepped(cx, &process.traffic)
+        process.heartbeats.stepped(cx, &process.traffic);
+        Ok(())
+    }
+}
+
+/// Applies `rules` to the node on machine `at`, if it runs, and reports what they find.
+fn check(
+    at: MachineId,
+    machines: &[Machine],
+    model: &mut Model,
+    rules: impl FnOnce(Context<'_>, &Model) -> Checked,
+) {
+    let Some(mut cx) = Context::new(at, machines, &model.ledger, model.now) else {
+        return;
+    };
+    let suspicion = OnceCell::new();
+    cx.suspicion = Some(&suspicion);
+    let violation = rules(cx, model).err();
+    for alarm in suspicion.into_inner().into_iter().chain(violation) {
+        alarm.report(model);
     }
 }
 
@@ -326,7 +361,24 @@ impl<'a> Context<'a> {
             machines,
             disk_was_full: false,
             internal_topics: &[],
+            suspicion: None,
+            partition: None,
         })
+    }
+
+    /// The context for the rules of one partition.
+    fn about(mut self, topic: &'a str, index: i32) -> Context<'a> {
+        self.partition = Some((topic, index));
+        self
+    }
+
+    fn suspect(&self, rule: Rule, message: String) {
+        let suspicion = self.suspicion.expect("rules run inside `check`");
+        suspicion.get_or_init(|| Alarm {
+            rule,
+            partition: (self.partition).map(|(topic, index)| format!("{topic}-{index}")),
+            message,
+        });
     }
 
     /// A property in milliseconds, as nanoseconds.
@@ -373,7 +425,7 @@ impl Alarm {
             ),
             None => (Subject::Node, self.message),
         };
-        model.violate_of(subject, self.invariant, message);
+        model.violate_of(subject, self.rule, message);
     }
 }
 

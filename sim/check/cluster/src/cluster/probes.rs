@@ -13,7 +13,7 @@ use trialog_wire::ids::ConnId;
 use trialog_wire::wire::BrokerHeartbeatRequest;
 
 use super::metadata::{Metadata, topic_config};
-use super::{Checked, Context, ensure, ensure_in_time};
+use super::{Context, suspect_if_overdue, suspect_unless};
 
 const PROBE_INTERVAL: u64 = 100 * MILLISECOND;
 const UNREACHED_INTERVAL: u64 = 5 * SECOND;
@@ -109,9 +109,9 @@ impl Probes {
     }
 
     /// Follows the registrations and the new probes, and checks that none is early or missing.
-    pub fn stepped(&mut self, cx: Context<'_>, effects: &[Effect]) -> Checked {
+    pub fn stepped(&mut self, cx: Context<'_>, effects: &[Effect]) {
         if !cx.machine.roles().controller || !cx.machine.config().trialog_fast_failover_enable() {
-            return Ok(());
+            return;
         }
         let controller = cx.node.controller();
         let registrations = &controller.image().brokers;
@@ -152,7 +152,8 @@ impl Probes {
                         .iter()
                         .any(|at| at.host == host.as_str() && at.port == *port)
                 {
-                    ensure!(
+                    suspect_unless!(
+                        cx,
                         broker
                             .probed_at
                             .is_none_or(|at| cx.may_have_elapsed(at, PROBE_INTERVAL)),
@@ -164,9 +165,8 @@ impl Probes {
                     broker.started_at = cx.now;
                 }
             }
-            broker.check_probed(cx, *id)?;
+            broker.check_probed(cx, *id);
         }
-        Ok(())
     }
 
     /// The controller writes the record that fences broker `id`.
@@ -188,16 +188,16 @@ impl Probes {
     }
 
     /// The controller has written all that it has decided.
-    pub fn check_idle(&mut self, cx: Context<'_>) -> Checked {
+    pub fn check_idle(&mut self, cx: Context<'_>) {
         while let Some((id, decision)) = self.decisions.pop_first() {
-            ensure!(
+            suspect_unless!(
+                cx,
                 decision != EarlyFence::Required,
                 BrokerSession,
                 "controller {} has not fenced broker {id}, which refuses connections",
                 cx.id
             );
         }
-        Ok(())
     }
 
     fn sender(&mut self, request: &BrokerHeartbeatRequest) -> Option<&mut Evidence> {
@@ -284,7 +284,7 @@ impl Probes {
 }
 
 impl Evidence {
-    fn check_probed(&mut self, cx: Context<'_>, id: i32) -> Checked {
+    fn check_probed(&mut self, cx: Context<'_>, id: i32) {
         let needs_probe = cx.node.controller().is_active()
             && id != cx.id
             && self.is_unfenced
@@ -292,7 +292,7 @@ impl Evidence {
             && (!self.is_reached || self.heartbeats == Heartbeats::Disconnected);
         if !needs_probe {
             self.needs_probe_since = None;
-            return Ok(());
+            return;
         }
         let since = *self.needs_probe_since.get_or_insert(cx.now);
         let interval = if self.is_reached {
@@ -300,14 +300,13 @@ impl Evidence {
         } else {
             UNREACHED_INTERVAL
         };
-        ensure_in_time!(
+        suspect_if_overdue!(
             cx,
             cx.timer(since + interval),
             BrokerSession,
             "controller {} does not probe broker {id}",
             cx.id
         );
-        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@ use trialog_sim_model::traffic::Reply;
 use trialog_wire::ids::ConnId;
 use trialog_wire::wire::{ApiKey, BrokerHeartbeatRequest, ErrorCode};
 
-use super::{Checked, Context, PartitionId, ensure_in_time};
+use super::{Context, PartitionId, suspect_if_overdue};
 
 /// Heartbeats and AlterPartition share a connection, so accepted heartbeats prove that a retry would have got through.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +29,7 @@ impl RetryModel {
         self.heartbeat = accepted.map(|_| (reply.call.conn, reply.call.at));
     }
 
-    pub fn stepped(&mut self, cx: Context<'_>) -> Checked {
+    pub fn stepped(&mut self, cx: Context<'_>) {
         let leader = cx
             .node
             .quorum()
@@ -41,10 +41,10 @@ impl RetryModel {
             .filter(|controller| controller.is_active())
         else {
             self.undecided.clear();
-            return Ok(());
+            return;
         };
         let Some((conn, sent_at)) = heartbeat else {
-            return Ok(());
+            return;
         };
         let previous = std::mem::take(&mut self.undecided);
         for replica in cx
@@ -66,7 +66,7 @@ impl RetryModel {
                 let since = previous.get(&(conn, id, epoch)).copied().unwrap_or(cx.now);
                 self.undecided.insert((conn, id, epoch), since);
                 let then = Context { now: sent_at, ..cx };
-                ensure_in_time!(
+                suspect_if_overdue!(
                     then,
                     cx.timer(since),
                     Isr,
@@ -77,6 +77,5 @@ impl RetryModel {
                 );
             }
         }
-        Ok(())
     }
 }

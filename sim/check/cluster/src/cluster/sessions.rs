@@ -12,7 +12,7 @@ use trialog_wire::wire::{
 
 use super::metadata::Metadata;
 use super::probes::{EarlyFence, Probes};
-use super::{Checked, Context, ensure, ensure_in_time};
+use super::{Checked, Context, ensure, suspect_if_overdue, suspect_unless};
 
 /// The registrations and heartbeats that one node has received from brokers.
 #[derive(Clone, Debug, Default)]
@@ -161,7 +161,8 @@ impl Sessions {
                 }
                 EarlyFence::Allowed => {}
                 EarlyFence::Forbidden(obstacle) => {
-                    ensure!(
+                    suspect_unless!(
+                        cx,
                         has_expired || has_restarted || is_leaving || session.wants_fence,
                         BrokerSession,
                         "controller {} fenced broker {id} only {} ms after its session was renewed, although {obstacle}",
@@ -207,8 +208,8 @@ impl Sessions {
     }
 
     /// Checks that expired sessions are fenced. The controller has had nothing to write since `idle_since`.
-    pub fn check_idle(&mut self, cx: Context<'_>, metadata: &Metadata, idle_since: u64) -> Checked {
-        self.probes.check_idle(cx)?;
+    pub fn check_idle(&mut self, cx: Context<'_>, metadata: &Metadata, idle_since: u64) {
+        self.probes.check_idle(cx);
         for (id, broker) in metadata
             .brokers
             .iter()
@@ -225,7 +226,7 @@ impl Sessions {
             let fencing = cx
                 .timer(renewed.saturating_add(self.timeout))
                 .excused_until(idle_since, "other writes of the controller");
-            ensure_in_time!(
+            suspect_if_overdue!(
                 cx,
                 fencing,
                 BrokerSession,
@@ -234,6 +235,5 @@ impl Sessions {
                 cx.ms_since(session.renewed_max)
             );
         }
-        Ok(())
     }
 }

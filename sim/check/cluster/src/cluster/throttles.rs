@@ -16,7 +16,7 @@ use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex};
 use trialog_wire::wire::fetch_response::PartitionData;
 use trialog_wire::wire::{ErrorCode, FetchRequest, FetchResponse, batch};
 
-use super::{Checked, Context, PartitionId, ensure};
+use super::{Context, PartitionId, suspect_unless};
 
 /// The credit of one byte. A rate times nanoseconds has this scale.
 const BYTE: i128 = SECOND as i128;
@@ -71,7 +71,7 @@ struct Transfer {
 }
 
 impl ThrottleModel {
-    pub fn stepped(&mut self, cx: Context<'_>) -> Checked {
+    pub fn stepped(&mut self, cx: Context<'_>) {
         let image = cx.node.image();
         if self.applied.replace(image.offset) != Some(image.offset) {
             self.leader
@@ -87,7 +87,8 @@ impl ThrottleModel {
                 .filter_map(|id| replica(cx, *id))
                 .filter(|replica| !replica.assignment().isr.contains(&NodeId(cx.id)))
                 .count();
-            ensure!(
+            suspect_unless!(
+                cx,
                 held <= lagging,
                 Throttle,
                 "broker {} holds back {held} replicas, but only {lagging} are throttled and outside the ISR",
@@ -98,37 +99,35 @@ impl ThrottleModel {
                     && cx.node.is_held(replica.log)
                     && self.follower.position(replica).is_some()
                 {
-                    check_not_awaited(cx, replica)
-                        .map_err(|alarm| alarm.in_partition(&replica.topic, id.1))?;
+                    check_not_awaited(cx.about(&replica.topic, id.1), replica);
                 }
             }
         }
-        Ok(())
     }
 
-    pub fn response_sent(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
+    pub fn response_sent(&mut self, cx: Context<'_>, reply: &Reply) {
         if self.leader.config.replicas.is_empty() || reply.call.is_from_client() {
-            return Ok(());
+            return;
         }
         let request = reply.call.decode::<FetchRequest>();
         let Some((request, response)) = request.zip(reply.decode::<FetchRequest>()) else {
-            return Ok(());
+            return;
         };
         match follower_of(&request) {
             Some(follower) => self.leader.count(cx, reply, &response, follower),
-            None => Ok(()),
+            None => {}
         }
     }
 
-    pub fn response_received(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
+    pub fn response_received(&mut self, cx: Context<'_>, reply: &Reply) {
         let request = reply.call.decode::<FetchRequest>();
         let follower = request.as_ref().and_then(follower_of);
         let Some(response) = follower.and_then(|_| reply.decode::<FetchRequest>()) else {
-            return Ok(());
+            return;
         };
         self.follower.update_positions(cx, &response);
         match self.follower.config.replicas.is_empty() {
-            true => Ok(()),
+            true => {}
             false => self.follower.count(cx, reply, &response, cx.id),
         }
     }
@@ -233,13 +232,7 @@ impl Meter {
         }
     }
 
-    fn count(
-        &mut self,
-        cx: Context<'_>,
-        reply: &Reply,
-        response: &FetchResponse,
-        follower: i32,
-    ) -> Checked {
+    fn count(&mut self, cx: Context<'_>, reply: &Reply, response: &FetchResponse, follower: i32) {
         self.advance(cx);
         for topic in &response.responses {
             for data in &topic.partitions {
@@ -247,8 +240,8 @@ impl Meter {
                 if self.config.replicas.contains(&id)
                     && let Some(replica) = replica(cx, id)
                 {
-                    self.count_partition(cx, replica, follower, data, reply.call.at)
-                        .map_err(|alarm| alarm.in_partition(&replica.topic, id.1))?;
+                    let cx = cx.about(&replica.topic, id.1);
+                    self.count_partition(cx, replica, follower, data, reply.call.at);
                 }
             }
         }
@@ -257,7 +250,6 @@ impl Meter {
             self.credit_max = self.window(cx);
             self.transfers.clear();
         }
-        Ok(())
     }
 
     fn count_partition(
@@ -267,10 +259,10 @@ impl Meter {
         follower: i32,
         data: &PartitionData,
         requested_at: u64,
-    ) -> Checked {
+    ) {
         let records = data.records.clone().unwrap_or_default().to_bytes();
         let Some(Ok(first)) = batch::batches(&records).next() else {
-            return Ok(());
+            return;
         };
         let assignment = replica.assignment();
         let is_member = assignment.isr.contains(&NodeId(follower));
@@ -291,7 +283,8 @@ impl Meter {
         let is_leader_limited = follower != cx.id
             && requested_at > self.configured_at
             && Some(first.header.last_offset().0) < transfer.committed;
-        ensure!(
+        suspect_unless!(
+            cx,
             !is_leader_limited || records.len() == first.bytes.len() || bytes <= window,
             Throttle,
             "broker {} sent {} bytes in several batches, more than one window of its throttle of {rate} B/s",
@@ -310,7 +303,7 @@ impl Meter {
             false => self.credit_min - bytes,
         };
         let Some(previous) = self.transfers.insert(key, transfer) else {
-            return Ok(());
+            return;
         };
         let is_limited = !is_exempt
             && previous.partition_epoch == transfer.partition_epoch
@@ -319,9 +312,10 @@ impl Meter {
         let unpaid = (bytes - (self.overflow - previous.overflow)).max(0);
         if !is_limited {
             self.credit_max = charged(self.credit_max, unpaid);
-            return Ok(());
+            return;
         }
-        ensure!(
+        suspect_unless!(
+            cx,
             self.had_credit_at > previous.at
                 || self.credit_max > 0
                 || previous.at == self.configured_at,
@@ -333,7 +327,6 @@ impl Meter {
             -self.credit_max / BYTE
         );
         self.credit_max -= unpaid;
-        Ok(())
     }
 }
 
@@ -344,11 +337,11 @@ fn follower_of(request: &FetchRequest) -> Option<i32> {
 }
 
 /// The leader's high watermark must not be waiting for a replica that its follower holds.
-fn check_not_awaited(cx: Context<'_>, held: &Partition) -> Checked {
+fn check_not_awaited(cx: Context<'_>, held: &Partition) {
     let machine = held.follows().and_then(|leader| machine_of(leader.0));
     let Some(leader) = machine.and_then(|at| Context::new(at, cx.machines, cx.ledger, cx.now))
     else {
-        return Ok(());
+        return;
     };
     let since = replica(leader, (held.topic_id, held.index.0))
         .filter(|replica| replica.leads() && term(replica).1 == term(held).1)
@@ -356,14 +349,14 @@ fn check_not_awaited(cx: Context<'_>, held: &Partition) -> Checked {
         .and_then(|replica| replica.joining_since(NodeId(cx.id)));
     // Both clocks drift.
     let lag = leader.duration(LAG);
-    ensure!(
+    suspect_unless!(
+        cx,
         since.is_none_or(|since| cx.now >= leader.machine.clock.simulated(since) + lag - lag / 500),
         Throttle,
         "broker {} holds back its replica, although the high watermark on broker {} waits for it",
         cx.id,
         leader.id
     );
-    Ok(())
 }
 
 /// A fetch can arrive after a repair has replaced the log that sent it. The leader then waits for

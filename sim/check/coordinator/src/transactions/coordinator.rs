@@ -7,6 +7,7 @@ use trialog_base::config::Config;
 use trialog_base::work::{self, Job, JobResult};
 use trialog_core::node::Node;
 use trialog_metadata::TRANSACTIONS_TOPIC;
+use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_machine::{Machine, machine_of};
@@ -131,6 +132,30 @@ impl TransactionalId {
         self.entries.last()?.state.as_ref()
     }
 
+    /// Whether the current timeout or expiry has run on one clock that has not jumped.
+    fn has_one_clock(&self, next: &Entry, model: &Model) -> bool {
+        let stamped_at = self.deadline_committed_at.saturating_sub(COMMIT_DELAY_MAX);
+        self.deadline_epoch == next.leader_epoch
+            && model.clocks.jumps().is_empty()
+            && !model.clocks.is_corrected_since(stamped_at)
+    }
+
+    /// Describes the delay of a transition that follows a timeout or expiry too late.
+    fn delay(&self, next: &Entry, now_ms: i64, cx: &Context<'_>, model: &Model) -> Option<String> {
+        let before = self.latest().filter(|state| !state.status.is_ending())?;
+        self.has_one_clock(next, model).then_some(())?;
+        let Expiry {
+            since_ms,
+            limit_ms,
+            interval_ms,
+        } = before.expiry(cx.config);
+        let age_ms = now_ms - since_ms;
+        let overdue = cx.overdue(self.entries.last()?, age_ms - limit_ms, interval_ms, model)?;
+        Some(format!(
+            "only after {age_ms} ms, although it expired after {limit_ms} ms: {overdue}"
+        ))
+    }
+
     /// Checks the cause of a legal transition. `now_ms` is the wall-clock time of its coordinator.
     fn check_cause(
         &self,
@@ -145,24 +170,9 @@ impl TransactionalId {
         if let Status::Prepare(commit) = before.status {
             return check_markers(entry, before, commit, next, cx.histories);
         }
-        let Expiry {
-            since_ms,
-            limit_ms,
-            interval_ms,
-        } = before.expiry(cx.config);
-        let age_ms = now_ms - since_ms;
-        let stamped_at = self.deadline_committed_at.saturating_sub(COMMIT_DELAY_MAX);
-        let has_one_clock = self.deadline_epoch == next.leader_epoch
-            && model.clocks.jumps().is_empty()
-            && !model.clocks.is_corrected_since(stamped_at);
-        if has_one_clock
-            && let Some(overdue) = cx.overdue(entry, age_ms - limit_ms, interval_ms, model)
-        {
-            return Err(format!(
-                "only after {age_ms} ms, although it expired after {limit_ms} ms: {overdue}"
-            ));
-        }
-        let is_due = !has_one_clock || age_ms + ROUNDING_MS >= limit_ms;
+        let expiry = before.expiry(cx.config);
+        let (age_ms, limit_ms) = (now_ms - expiry.since_ms, expiry.limit_ms);
+        let is_due = !self.has_one_clock(next, model) || age_ms + ROUNDING_MS >= limit_ms;
         let has_cause = match next
             .state
             .as_ref()
@@ -247,13 +257,17 @@ impl Coordinator {
                 }
                 _ => Err("although Kafka has no such transition".to_owned()),
             };
-            checked.map_err(|why| {
-                format!(
-                    "changes {name} from {} to {} {why}",
-                    Shown(id.latest()),
-                    Shown(next.state.as_ref())
-                )
-            })?;
+            let describe = |why: String| {
+                let (from, to) = (Shown(id.latest()), Shown(next.state.as_ref()));
+                format!("changes {name} from {from} to {to} {why}")
+            };
+            checked.map_err(describe)?;
+            if let Some(delay) = id.delay(&next, now_ms, cx, model) {
+                let dir = format!("{TRANSACTIONS_TOPIC}-{partition}");
+                let subject = model.topics.subject_of_dir(&dir, Some(next.offset));
+                let message = format!("{dir}: offset {} {}", next.offset, describe(delay));
+                model.violate_of(subject, Invariant::TransactionModel.suspected(), message);
+            }
             self.apply(name, next, model);
         }
         Ok(())

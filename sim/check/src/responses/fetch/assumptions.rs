@@ -15,15 +15,17 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use bytes::Bytes;
+use trialog_log::format::names::LOG;
 use trialog_sim_base::Invariant;
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_wire::ids::Offset;
+use trialog_wire::wire::batch::BatchHeader;
 use trialog_wire::wire::fetch_response::PartitionData;
 use trialog_wire::wire::{ErrorCode, FetchResponse, Parts, batch};
 
-use super::FetchParams;
-use super::memory::Exchange;
+use super::{Exchange, FetchParams};
 use crate::responses::{Log, Responses};
 
 /// The last version of kafka-go's reader.
@@ -55,6 +57,21 @@ impl Exchange<'_> {
     fn is_from_client(&self) -> bool {
         let client_id = self.request.client_id.as_ref();
         self.params.follower.is_none() && !client_id.is_some_and(|id| id.ends_with("-fetcher"))
+    }
+
+    /// The batches in the segment files of `log`, up to the first unreadable one of each.
+    fn stored_headers(&self, log: Log) -> Vec<BatchHeader> {
+        let Some((root, dir)) = self.node_view.location(log) else {
+            return Vec::new();
+        };
+        let disk = self.node_view.disk;
+        let files = disk.list(root, &[&dir]).unwrap_or_default();
+        let segments = files.iter().filter(|file| file.ends_with(LOG));
+        let batches = segments.flat_map(|file| {
+            let content = disk.content(root, &[&dir], file).unwrap_or_default();
+            batch::stored_batches(&Bytes::copy_from_slice(content)).flatten()
+        });
+        batches.map(|batch| batch.header).collect()
     }
 
     fn may_be_from_kafka_go(&self) -> bool {
@@ -151,7 +168,7 @@ impl Responses {
                     final_gap = Some(*log);
                     None
                 } else if fetch.may_await_download(*log, from) {
-                    model.exempt(Exemption::ShortResponse);
+                    model.exempt(Exemption::PendingDownload);
                     None
                 } else {
                     let end = fetch.params.readable_end(data);

@@ -1,86 +1,23 @@
-//! The effect of memory on a Fetch response: its budget, its size, and the partitions it may omit.
+//! The effect of memory on a Fetch response: its budget, and the bound on its size.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use trialog_base::config::memory::Budget;
-use trialog_log::format::names::LOG;
 use trialog_sim_base::Invariant;
-use trialog_sim_base::net::MachineId;
-use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::ledger::Debtor;
-use trialog_sim_model::{Log, Model, NodeView};
-use trialog_wire::ids::ConnId;
-use trialog_wire::wire::batch::BatchHeader;
+use trialog_sim_model::{Log, Model};
 use trialog_wire::wire::{Parts, batch};
 
-use super::{BATCH_MAX, FetchParams, PartitionParams};
+use super::Exchange;
+use crate::responses::Responses;
 use crate::responses::memory::{Content, Limit, violate};
-use crate::responses::{InFlight, Responses};
 
 /// Records may keep alive a block of this many times their size.
 const BLOCK_FACTOR: u64 = 8;
 
-/// What earlier responses have shown.
-#[derive(Clone, Debug, Default)]
-pub struct FetchHistory {
-    pub omissions: BTreeMap<ConnId, BTreeMap<Log, Omissions>>,
-    /// The batches that consumers have received, by their last offsets.
-    batches: BTreeMap<(MachineId, Log), BTreeMap<i64, Batch>>,
-}
-
-/// The short responses in a row that have omitted a partition.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Omissions {
-    count: usize,
-    /// The most partitions that one of their fetches had. A list can shrink while it is served in
-    /// order: a follower with a full disk drops each partition whose records it cannot write.
-    partitions_max: usize,
-}
-
-impl Omissions {
-    /// Adds a response to a fetch of so many `partitions`. One that has timed out serves none.
-    fn add(mut self, partitions: usize, shortage: Option<Shortage>) -> Omissions {
-        self.count += usize::from(shortage != Some(Shortage::TimedOut));
-        self.partitions_max = self.partitions_max.max(partitions);
-        self
-    }
-
-    /// Each short response serves a partition, so each partition gets its turn within one round. A
-    /// second round allows for a change of the client's list.
-    fn is_starvation(self) -> bool {
-        self.count > 2 * self.partitions_max
-    }
-}
-
-/// A fetch and its response.
-pub(super) struct Exchange<'a> {
-    pub request: &'a InFlight,
-    pub params: &'a FetchParams,
-    pub partitions: &'a BTreeMap<Log, PartitionParams>,
-    /// `partitions` lacks a topic of the response, which may have been deleted during the fetch.
-    pub has_unknown_topic: bool,
-    pub batches: &'a [Batch],
-    pub node_view: &'a NodeView<'a>,
-}
-
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Batch {
     log: Log,
-    base_offset: i64,
     last_offset: i64,
     bytes: u64,
-}
-
-/// Why a response may omit records that its client has requested.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shortage {
-    /// Its other records may have used up the least grant.
-    Spent,
-    /// It has other records, so a batch above this least grant may not fit.
-    BatchAbove(u64),
-    /// It has waited for memory until its deadline. `assumptions` says what a client may get then.
-    TimedOut,
 }
 
 pub(super) fn batches_of(log: Log, records: &Parts) -> Vec<Batch> {
@@ -88,57 +25,31 @@ pub(super) fn batches_of(log: Log, records: &Parts) -> Vec<Batch> {
     let batches = batch::batches(&bytes).map_while(Result::ok);
     Vec::from_iter(batches.map(|batch| Batch {
         log,
-        base_offset: batch.header.base_offset.0,
         last_offset: batch.header.last_offset().0,
         bytes: batch.bytes.len() as u64,
     }))
 }
 
+impl Batch {
+    fn has_records(&self) -> bool {
+        self.bytes > batch::HEADER_LEN as u64
+    }
+}
+
 impl Exchange<'_> {
-    fn bytes(&self) -> u64 {
-        self.batches.iter().map(|batch| batch.bytes).sum()
+    /// Whether the response has more than empty batches of `log`.
+    pub(super) fn has_records(&self, log: Log) -> bool {
+        (self.batches.iter()).any(|batch| batch.log == log && batch.has_records())
     }
 
-    /// The batches in the segment files of `log`, up to the first unreadable one of each.
-    pub(super) fn stored_headers(&self, log: Log) -> Vec<BatchHeader> {
-        let Some((root, dir)) = self.node_view.location(log) else {
-            return Vec::new();
-        };
-        let disk = self.node_view.disk;
-        let files = disk.list(root, &[&dir]).unwrap_or_default();
-        let segments = files.iter().filter(|file| file.ends_with(LOG));
-        let batches = segments.flat_map(|file| {
-            let content = disk.content(root, &[&dir], file).unwrap_or_default();
-            batch::stored_batches(&Bytes::copy_from_slice(content)).flatten()
-        });
-        batches.map(|batch| batch.header).collect()
+    fn bytes(&self) -> u64 {
+        self.batches.iter().map(|batch| batch.bytes).sum()
     }
 
     pub(super) fn is_compacted(&self, log: Log, model: &Model) -> bool {
         let topics = &model.topics;
         topics.rules_in(self.node_view.image, log.topic).compact
             || topics.was_compacted(&self.node_view.name(log))
-    }
-
-    fn shortage(&self, limit: Limit, now: u64) -> Option<Shortage> {
-        let memory = self.request.memory;
-        let is_due = now - self.request.arrived >= self.params.max_wait() / 1000 * 999;
-        if memory.may_time_out && memory.waited_until == now && is_due {
-            return Some(Shortage::TimedOut);
-        }
-        let grant_min = if memory.was_slow {
-            limit.small_bytes()
-        } else {
-            limit.grant_min()
-        };
-        let blocks = BLOCK_FACTOR * (self.bytes() + self.batches.len() as u64);
-        if self.batches.is_empty() {
-            None
-        } else if blocks.max(memory.reserved_bytes) >= grant_min {
-            Some(Shortage::Spent)
-        } else {
-            Some(Shortage::BatchAbove(grant_min))
-        }
     }
 
     /// A fetch reads until its grant is spent, and its last partition may take one more grant. The
@@ -164,14 +75,11 @@ impl Exchange<'_> {
 }
 
 impl Responses {
-    /// Checks the rules of memory, and returns the excuse for omitted partitions, if there is one.
-    pub(super) fn check_fetch_memory(
-        &mut self,
-        fetch: &Exchange<'_>,
-        model: &mut Model,
-    ) -> Option<Shortage> {
+    pub(super) fn check_fetch_memory(&mut self, fetch: &Exchange<'_>, model: &mut Model) {
         let request = fetch.request;
-        let memory = self.memory.get_mut(&request.machine)?;
+        let Some(memory) = self.memory.get_mut(&request.machine) else {
+            return;
+        };
         let limit = memory.limit(request.memory.budget.unwrap_or(Budget::TailFetches));
         let contents = fetch
             .batches
@@ -194,82 +102,11 @@ impl Responses {
         if fetch.params.follower.is_none() {
             // A consumer gets an empty batch only while that ends the log (`Read::skips_empty`). To
             // later fetches, the node is a Kafka whose log has never had it.
-            let has_records = |batch: &&Batch| batch.bytes > batch::HEADER_LEN as u64;
-            for batch in fetch.batches.iter().filter(has_records) {
+            for batch in fetch.batches.iter().filter(|batch| batch.has_records()) {
                 let known = self.fetches.batches.entry((request.machine, batch.log));
-                known.or_default().insert(batch.last_offset, *batch);
+                known.or_default().insert(batch.last_offset, batch.bytes);
             }
             self.check_min_bytes(fetch, model);
-        }
-        fetch.shortage(limit, model.now)
-    }
-
-    pub(super) fn may_omit(
-        &self,
-        fetch: &Exchange<'_>,
-        log: Log,
-        shortage: Shortage,
-        model: &Model,
-    ) -> bool {
-        let Shortage::BatchAbove(grant_min) = shortage else {
-            return true;
-        };
-        let next = self.known_batches(fetch, log).next();
-        let next = next.filter(|batch| batch.base_offset <= fetch.partitions[&log].offset);
-        // Kafka's `Cleaner` may have removed that batch since, and the one after it can have any size.
-        let is_stored = |batch: &&Batch| {
-            fetch.stored_headers(log).iter().any(|header| {
-                header.last_offset().0 == batch.last_offset && header.size() as u64 == batch.bytes
-            })
-        };
-        let next = next.filter(|batch| !fetch.is_compacted(log, model) || is_stored(batch));
-        next.map_or(BATCH_MAX as u64, |batch| batch.bytes) > grant_min
-    }
-
-    /// Checks that each of the `omitted` partitions, which would have fit the request, gets its turn.
-    pub(super) fn check_starvation(
-        &mut self,
-        fetch: &Exchange<'_>,
-        shortage: Option<Shortage>,
-        omitted: &[Log],
-        model: &mut Model,
-    ) {
-        let Exchange {
-            request,
-            params,
-            node_view,
-            ..
-        } = *fetch;
-        let earlier = self
-            .fetches
-            .omissions
-            .remove(&request.conn)
-            .unwrap_or_default();
-        for &log in omitted {
-            let since = self.available_since(
-                request,
-                params,
-                log,
-                fetch.partitions[&log],
-                node_view,
-                model,
-            );
-            if since.is_none_or(|since| since >= request.arrived) {
-                continue;
-            }
-            model.exempt(Exemption::ShortResponse);
-            let omissions = earlier.get(&log).copied().unwrap_or_default();
-            let omissions = omissions.add(fetch.partitions.len(), shortage);
-            self.fetches
-                .omissions
-                .entry(request.conn)
-                .or_default()
-                .insert(log, omissions);
-            if omissions.is_starvation() {
-                let (count, name) = (omissions.count, node_view.name(log));
-                let problem = format!("gets {count} short responses in a row without {name}");
-                violate(request.conn, &problem, model);
-            }
         }
     }
 
@@ -302,7 +139,7 @@ impl Responses {
         }
     }
 
-    /// A fetch does not wait if one partition already had its `min_bytes`, however little it gets.
+    /// A fetch does not time out if one partition already had its `min_bytes`, however little it gets.
     fn check_min_bytes(&mut self, fetch: &Exchange<'_>, model: &mut Model) {
         let Exchange {
             request,
@@ -315,10 +152,7 @@ impl Responses {
         {
             return;
         }
-        let response = Debtor::Wakeup(request.machine).owes_since(request.arrived);
-        let Some(overdue) =
-            model.overdue(self.once_unblocked(request, request.after_memory_wait(response)))
-        else {
+        let Some(overdue) = self.overslept(request, params, request.arrived, model) else {
             return;
         };
         for (&log, partition) in fetch.partitions {
@@ -356,35 +190,16 @@ impl Responses {
         if fetch.is_compacted(log, model) || is_remote {
             return 0;
         }
-        let unread = self.known_batches(fetch, log);
-        let old =
-            unread.take_while(|batch| self.was_readable(fetch, log, batch.last_offset, model));
-        old.map(|batch| batch.bytes as i64).sum()
-    }
-
-    /// The known batches from the fetch offset on. There may be others between them.
-    fn known_batches(&self, fetch: &Exchange<'_>, log: Log) -> impl Iterator<Item = &Batch> {
-        let from = fetch.partitions[&log].offset;
+        // There may be other batches between the known ones.
         let known = self.fetches.batches.get(&(fetch.request.machine, log));
-        known
-            .into_iter()
-            .flat_map(move |known| known.range(from..))
-            .map(|(_, batch)| batch)
+        let unread = known.into_iter().flat_map(|known| known.range(from..));
+        let old = unread.take_while(|(last, _)| self.was_readable(fetch, log, **last, model));
+        old.map(|(_, bytes)| *bytes as i64).sum()
     }
 
     fn was_readable(&self, fetch: &Exchange<'_>, log: Log, offset: i64, model: &Model) -> bool {
-        let Exchange {
-            request,
-            params,
-            node_view,
-            ..
-        } = *fetch;
-        let partition = PartitionParams {
-            offset,
-            ..fetch.partitions[&log]
-        };
-        let since = self.readable_since(request, params, log, partition, node_view, model);
-        since.is_some_and(|since| since < request.arrived)
+        let since = self.readable_since(fetch, log, offset, model);
+        since.is_some_and(|since| since < fetch.request.arrived)
     }
 
     /// Whether the fetch got records, but must have begun before any of its partitions had one.
@@ -401,26 +216,5 @@ impl Responses {
                         committed_at.is_none_or(|at| model.ledger.overdue(start, at).is_some())
                     })
             })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn starves(lists: impl IntoIterator<Item = usize>) -> bool {
-        let mut omissions = Omissions::default();
-        lists.into_iter().any(|partitions| {
-            omissions = omissions.add(partitions, Some(Shortage::Spent));
-            omissions.is_starvation()
-        })
-    }
-
-    #[test]
-    fn the_last_partition_of_a_shrinking_list_waits_one_round_of_the_whole_list() {
-        assert!(!starves([9, 7, 6, 5, 3, 2]));
-        assert!(!starves([2; 4]));
-        assert!(starves([2; 5]));
-        assert!(starves([3, 2, 2, 2, 2, 2, 2]));
     }
 }

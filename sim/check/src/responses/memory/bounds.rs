@@ -37,11 +37,6 @@ impl Limit {
         (self.0 / 64).min(64 << 10)
     }
 
-    /// The least that any other reader is granted.
-    pub fn grant_min(self) -> u64 {
-        (self.0 / 16).min(1 << 20)
-    }
-
     pub fn grant_max(self) -> u64 {
         self.0 / 4
     }

@@ -4,14 +4,11 @@ use std::collections::VecDeque;
 
 use trialog_base::config::memory::Budget;
 use trialog_core::node::MemoryUse;
-use trialog_sim_base::clock::{MILLISECOND, SECOND};
+use trialog_sim_base::clock::SECOND;
 use trialog_wire::wire::Parts;
 
 use super::Content;
 use crate::responses::correlation_of;
-
-/// A reader that takes longer for a response may get shorter ones.
-const SLOW_SEND: u64 = 249 * MILLISECOND;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Connection {
@@ -24,7 +21,6 @@ pub(super) struct Connection {
     pub active_at: u64,
     /// One of its waits has timed out, so a later request may keep that position in the queue.
     pub has_timed_out: bool,
-    was_slow: bool,
     /// The rate at which the last response was read, if it was charged and took over a second.
     bytes_per_second: Option<u64>,
 }
@@ -52,14 +48,8 @@ pub(super) struct Unsent {
 pub struct RequestMemory {
     /// The budget that it has used or waited for.
     pub budget: Option<Budget>,
-    /// Its last reservation.
-    pub reserved_bytes: u64,
     /// The last time at which it waited for memory, or 0.
     pub waited_until: u64,
-    /// That wait lasted long enough for a fetch to give up.
-    pub may_time_out: bool,
-    /// Its connection has ever read slowly.
-    pub was_slow: bool,
     /// The rate at which its client read the previous response, if that was clearly slow.
     pub bytes_per_second: Option<u64>,
 }
@@ -83,7 +73,6 @@ impl Connection {
 
     pub fn on_response(&mut self, parts: &Parts, now: u64) {
         self.pending = self.pending.saturating_sub(1);
-        self.running.was_slow = self.was_slow;
         let earlier_bytes = self.unsent.back().map_or(0, |last| last.remaining_bytes);
         let queued_bytes = earlier_bytes + parts.len() as u64;
         self.unsent.push_back(Unsent {
@@ -107,7 +96,6 @@ impl Connection {
         }
         while let Some(sent) = self.unsent.pop_front_if(|first| first.remaining_bytes == 0) {
             let elapsed = now - sent.ready_at;
-            self.was_slow |= elapsed > SLOW_SEND;
             let is_timed = sent.budget.is_some() && elapsed > SECOND;
             self.bytes_per_second = is_timed.then(|| sent.queued_bytes * SECOND / elapsed);
         }
@@ -117,10 +105,7 @@ impl Connection {
     pub fn attribute(&mut self, budget: Budget, used: MemoryUse, now: u64) -> bool {
         match used {
             MemoryUse::Waiting => self.running.waited_until = now,
-            MemoryUse::Reserved(bytes) => {
-                self.running.reserved_bytes = bytes;
-                self.running.may_time_out = false;
-            }
+            MemoryUse::Reserved(_) => {}
             MemoryUse::Unsent {
                 remaining_bytes,
                 bytes,

@@ -13,9 +13,7 @@
 //! | An unread response is spilled | That happens if it has been unread for a second while another connection waits for its budget, and never within that second. |
 //! | Only a stalled reader is closed | It is closed exactly when a response is unread after the timeout and another connection waits for that budget. The idle timeout also applies. |
 //! | A slow reader gets small responses | A response has at most two seconds of its reader's rate, apart from two batches and the bytes that need no memory. |
-//! | No partition starves | With up to `n` partitions in a fetch, at most `2n` short responses in a row omit the same one. |
-//! | A backlog satisfies `min_bytes` | A fetch does not wait for records if one partition had that many bytes. A violation is `late`. |
-//! | The largest batch proceeds | A response has no partitions despite available records only after it has waited for memory until its deadline. A violation is `late`. |
+//! | A backlog satisfies `min_bytes` | A fetch does not sleep until its timeout if one partition had that many bytes. A violation is `late`. |
 
 mod bounds;
 mod connection;

@@ -30,8 +30,7 @@ impl NodeMemory {
         for (conn, wait) in &self.waits {
             if let Some(connection) = self.connections.get_mut(conn) {
                 connection.running.waited_until = now;
-                connection.running.may_time_out = may_have_passed(FETCH_WAIT, wait.since, now);
-                connection.has_timed_out |= connection.running.may_time_out;
+                connection.has_timed_out |= may_have_passed(FETCH_WAIT, wait.since, now);
             }
         }
     }
