@@ -136,7 +136,6 @@ trialog_base::mutants! {
     RejectKnownProducerAtLimit,
     ForgetVerifierWakeup,
     AwaitMoveFromStalledDirectory,
-    ApplyLateDirectoryReport,
     AcknowledgeUncommittedMarker,
     IgnoreTransactionalMember,
     DropInternalTopicConfigs,

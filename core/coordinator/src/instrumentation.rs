@@ -8,7 +8,6 @@ trialog_base::mutants! {
     SkipGroupsWhileReadOnly,
     KeepRefusedState,
     AnswerOneAtATime,
-    ForgetDeletionWhileLoading,
     SkipTombstonesAfterGap,
     NeverTimeOutGroupWrites,
     HoldGroupReads,

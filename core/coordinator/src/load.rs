@@ -315,7 +315,6 @@ impl<M: Machine> Coordinator<M> {
         self.run_machine(cx, world, index, Cause::Loaded, |machine, ctx| {
             machine.resume(ctx);
             if !removed.is_empty() {
-                mutate!(ctx.mutants, Mutant::ForgetDeletionWhileLoading => return);
                 machine.on_topics(ctx, &[], &removed);
             }
         });

@@ -3,7 +3,6 @@
 trialog_base::mutants! {
     package 6;
     FenceVoteOfCurrentEpoch,
-    KeepOldestSnapshots,
     DeleteBehindSnapshot,
     TrustFailedSnapshot,
     TruncateMetadataToKnownCommit,

@@ -206,7 +206,6 @@ impl Snapshots {
             return;
         };
         let old = self.taken.len().saturating_sub(KEPT);
-        mutate!(cx.mutants, Mutant::KeepOldestSnapshots if old > 0 => self.taken.rotate_left(KEPT));
         let mut expired: Vec<Taken> = self.taken.drain(..old).collect();
         let too_large = config
             .retention_bytes

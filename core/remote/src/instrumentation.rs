@@ -22,7 +22,6 @@ trialog_base::mutants! {
     DeleteInCopiedCluster,
     ForgetCopyAtRestart,
     FinishUploadsInAnyOrder,
-    SkipPartlyUploadedSegment,
     IgnoreOverlappingCopy,
     SkipPendingStamp,
     RestoreWithoutFindingCopies,

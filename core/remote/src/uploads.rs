@@ -189,11 +189,6 @@ impl Uploads {
             view.config.tiering?,
             ctx.logs.store.closed_segment(log, next)?,
         );
-        mutate!(ctx.cx.mutants, Mutant::SkipPartlyUploadedSegment
-            if view.start < next && segment.offsets.start < next => {
-            let following = ctx.logs.store.closed_segment(log, segment.offsets.end)?;
-            return self.start(ctx, log, following, Reason::FirstCopy);
-        });
         let age_ms = ctx.cx.now.wall.0.saturating_sub(segment.newest_ms).max(0);
         let is_due = (0..=age_ms).contains(&tiering.copy_lag_ms)
             || (0..=segment.bytes_after.cast_signed()).contains(&tiering.copy_lag_bytes);

@@ -253,7 +253,7 @@ api_table! {
         AllocateProducerIds(Controller, Write, Cluster(ClusterAction)): Decision::broker(writer!(node).allocate_producer_ids(&request)) => commit;
         AlterPartition(Controller, Write, Cluster(ClusterAction)): Decision::broker(node.controller.alter_partition(&request, cx.mutants)) => commit;
         AssignReplicasToDirs(Controller, Write, Cluster(ClusterAction)):
-            Decision::broker(node.api.report_order.handle(cx, &ctx, &request, &mut node.controller)) => commit;
+            Decision::broker(node.api.report_order.handle(&ctx, &request, &mut node.controller)) => commit;
 
         // The metadata quorum
         Vote(Controller, Local, Cluster(ClusterAction)):

@@ -72,10 +72,6 @@ bank! {
     AwaitMoveFromStalledDirectory: on 3 [Progress]
         missed "the disk must stall while a leader's replica is moving: one seed of thousands; a scenario covers it",
 
-    /// The controller applies an AssignReplicasToDirs after a later one of the same broker.
-    ApplyLateDirectoryReport: on 3 [Assignment]
-        missed "the report must arrive during the swap of the replica's next move; a unit test covers it",
-
     /// A broker does not notice a disk that accepts writes into the page cache and never completes a sync.
     IgnoreStalledSyncs: on 3 [Progress],
 

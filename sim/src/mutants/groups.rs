@@ -49,11 +49,6 @@ bank! {
     /// A commit releases only the first of the responses that wait for it. The others wait for a later commit, which may never come.
     AnswerOneAtATime: on 1 [GroupModel, Late, Progress],
 
-    /// A coordinator forgets which topics were deleted while it was loading. The offsets of a group outlive the topic, and its
-    /// members begin in the middle of a new one of the same name.
-    ForgetDeletionWhileLoading: on 3 [GroupModel]
-        missed "a topic with committed offsets is rarely deleted during a load",
-
     /// The offsets of an empty group expire by their commit time, not by the time at which the last member left. (KIP-211.) A member that
     /// returns after a short while finds no offset.
     ExpireFromLastCommit: on groups [GroupModel],

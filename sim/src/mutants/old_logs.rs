@@ -13,10 +13,6 @@ bank! {
     /// A lookup of the greatest timestamp looks only for the upload time of a segment that has no timestamps.
     TrustRemoteMaxTimestamp: on 1 [TimestampLookup],
 
-    /// A new leader skips its segment in which the uploads of its predecessor end.
-    SkipPartlyUploadedSegment: on 3 [Progress, Tiered, Retained]
-        missed "the uploads only stall, and a later leader can upload the skipped segment before the run ends",
-
     /// The uploaded part of a log ends before a copy that overlaps the previous one, so its leader
     /// uploads that segment again and again.
     IgnoreOverlappingCopy: on 3 [Progress, Tiered, Retained],

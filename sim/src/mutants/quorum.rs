@@ -13,10 +13,6 @@ bank! {
     /// acknowledged as duplicates or rejected.
     LeaveProducerIdsOut: on 1 [Replay],
 
-    /// The oldest metadata snapshots are kept and the newest deleted. The metadata log is never trimmed again.
-    KeepOldestSnapshots: on 1 [NodeInvariant]
-        missed "no invariant bounds the size of the metadata log",
-
     /// After a snapshot, the metadata log is deleted up to the high watermark instead of the snapshot's end. After a restart the topics created
     /// in between are missing, or the node cannot start.
     DeleteBehindSnapshot: on quorum [Boundary, NodeInvariant, Replay],

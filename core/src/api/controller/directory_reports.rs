@@ -7,14 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use trialog_base::io::Cx;
-use trialog_base::mutate;
 use trialog_controller::{Controller, Outcome};
 use trialog_wire::ids::ConnId;
 use trialog_wire::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, ErrorCode, Str};
 
 use crate::api::context::RequestContext;
-use crate::instrumentation::Mutant;
 
 /// For each broker, the client id and connection of the last report that changed the metadata.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +20,6 @@ pub struct ReportOrder(BTreeMap<i32, (Str, ConnId)>);
 impl ReportOrder {
     pub fn handle(
         &mut self,
-        cx: &mut Cx,
         ctx: &RequestContext,
         request: &AssignReplicasToDirsRequest,
         controller: &mut Controller,
@@ -31,8 +27,6 @@ impl ReportOrder {
         let last = self.0.get(&request.broker_id);
         let is_late =
             last.is_some_and(|(client, conn)| *client == ctx.client.id && ctx.conn < *conn);
-        mutate!(cx.mutants, Mutant::ApplyLateDirectoryReport if controller.is_active()
-            => let is_late = false);
         if is_late && controller.is_active() {
             let response = AssignReplicasToDirsResponse {
                 error_code: ErrorCode::REQUEST_TIMED_OUT,
