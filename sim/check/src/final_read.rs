@@ -51,7 +51,7 @@ impl Check for FinalRead {
         }
         if let Some((subject, first)) = unseen.first() {
             let message = format!("{first}; {} records in all", unseen.len());
-            model.violate_of(*subject, Invariant::Lost, message);
+            model.violate_of(subject.clone(), Invariant::Lost, message);
         }
     }
 }

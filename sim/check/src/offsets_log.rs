@@ -28,7 +28,8 @@ pub fn equals_replay(disk: &Disk, node: &Node, names: &Names) -> Result<(), (Sub
         let view = replica.and_then(|replica| node.store().view(replica.log));
         let log = log(disk, view.map(|view| view.dir), partition, end);
         let start = view.map_or(Offset(0), |view| view.start);
-        if let Some(replayed) = replay(log, start, end).map_err(|why| (Subject::Node, why))? {
+        let subject = || Subject::log(format_args!("{OFFSETS_TOPIC}-{partition}"));
+        if let Some(replayed) = replay(log, start, end).map_err(|why| (subject(), why))? {
             compare(
                 partition,
                 &persistent(&replayed),
@@ -142,8 +143,7 @@ fn group_of(key: &Bytes, names: &Names) -> Subject {
     let name = reader
         .int16("the version")
         .and_then(|_| reader.string(false, "the group"));
-    let number = name.ok().and_then(|name| names.group_number(&name));
-    number.map_or(Subject::Node, |group| Subject::Group(group, None))
+    name.map_or(Subject::World, |name| names.group_subject(&name))
 }
 
 fn describe_key(key: &Bytes) -> String {

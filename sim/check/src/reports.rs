@@ -27,12 +27,8 @@ use crate::risk::Risk;
 use crate::transactions::{Consumed, Stream, TxnNo, TxnRecord};
 
 impl Checker {
-    // A call through `DerefMut` cannot have arguments that borrow the checker or its owner, so these two repeat the model's methods.
-
-    /// See [`Model::violate`](trialog_sim_model::Model::violate).
-    pub fn violate(&mut self, rule: impl Into<Rule>, message: String) {
-        self.model.violate(rule, message);
-    }
+    // A call through `DerefMut` cannot have arguments that borrow the checker or its owner, so this
+    // repeats the model's method.
 
     /// See [`Model::violate_of`](trialog_sim_model::Model::violate_of).
     pub fn violate_of(

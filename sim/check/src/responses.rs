@@ -448,11 +448,7 @@ impl Responses {
         match &request.kind {
             RequestKind::Fetch(params) => {
                 if let Some(response) = response_body::<FetchRequest>(parts, version) {
-                    let had_no_violation = model.violation().is_none();
                     self.check_fetch(&request, params, &response, node_view, model);
-                    if had_no_violation {
-                        model.set_subject(Subject::Conn(conn));
-                    }
                 }
             }
             RequestKind::Produce(produce) => {
@@ -529,7 +525,7 @@ impl Responses {
             ..*node_view
         };
         if let Some(difference) = model.topics.admin.difference(node_view.image, &changing) {
-            return model.violate(Invariant::Replay, difference);
+            return model.violate_of(Subject::Quorum, Invariant::Replay, difference);
         }
         model
             .topics

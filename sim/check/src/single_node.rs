@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use trialog_base::io::Effect;
 use trialog_coordinator::TraceEvent;
 use trialog_group::Groups;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::Machine;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::image::METADATA_LOG;
@@ -100,6 +100,6 @@ fn check_end(log: &str, end: i64, committed: &mut i64, model: &mut Model) {
     } else {
         let message =
             format!("{log} ends at {end}, but the offsets below {committed} were committed");
-        model.violate(Invariant::Lost, message);
+        model.violate_of(Subject::record(log, end), Invariant::Lost, message);
     }
 }

@@ -82,7 +82,7 @@ fn a_topic_may_have_any_name() {
     );
     assert_eq!(
         checker.topics.subject_of_dir("topic-0-0", None),
-        Subject::Node
+        Subject::log("topic-0-0")
     );
     checker.high_watermarks("c0", T, 5, 4);
     let message = &checker.violation().expect("it went back").message;

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
-use trialog_sim_base::Invariant;
 use trialog_sim_base::net::ClientId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::Check;
 
@@ -142,7 +142,11 @@ impl Transactions {
             let message = format!(
                 "{stream} acknowledged two records at offset {offset}, of transactions {first} and {second}"
             );
-            model.violate(Invariant::Atomicity, message);
+            model.violate_of(
+                Subject::record(stream, offset),
+                Invariant::Atomicity,
+                message,
+            );
         }
     }
 
@@ -163,7 +167,7 @@ impl Transactions {
     ) {
         let Some(transaction) = self.all.get_mut(number as usize) else {
             let message = format!("{}, but no client began transaction {number}", evidence());
-            return model.violate(Invariant::Atomicity, message);
+            return model.violate_of(Subject::World, Invariant::Atomicity, message);
         };
         let client = transaction.client;
         let conflict = match &transaction.outcome {
@@ -180,7 +184,7 @@ impl Transactions {
             "transaction {number} of client {client} counts as committed: {}; but {conflict}",
             evidence()
         );
-        model.violate(Invariant::Atomicity, message);
+        model.violate_of(Subject::Client(client), Invariant::Atomicity, message);
     }
 
     /// Evidence shows that a transaction has not committed, and never will.
@@ -202,7 +206,11 @@ impl Transactions {
                     transaction.client,
                     evidence()
                 );
-                model.violate(Invariant::Atomicity, message);
+                model.violate_of(
+                    Subject::Client(transaction.client),
+                    Invariant::Atomicity,
+                    message,
+                );
             }
         }
     }
@@ -219,7 +227,7 @@ impl Transactions {
                 let message = format!(
                     "the committed transactions {other} and {number} both copied {input} offset {offset}"
                 );
-                return model.violate(Invariant::ExactlyOnce, message);
+                return model.violate_of(Subject::log(input), Invariant::ExactlyOnce, message);
             }
         }
         let skipped = self.records_of(input).find(|(offset, record)| {
@@ -232,7 +240,7 @@ impl Transactions {
                 "transaction {number} committed offset {} of {input}, but no committed transaction copied offset {offset}",
                 consumed.next
             );
-            model.violate(Invariant::ExactlyOnce, message);
+            model.violate_of(Subject::log(input), Invariant::ExactlyOnce, message);
         }
     }
 
@@ -259,7 +267,11 @@ impl Transactions {
                     "record {} of transaction {} is in {stream} at offset {offset}, but was acknowledged elsewhere",
                     record.nth, record.transaction
                 );
-                model.violate(Invariant::ExactlyOnce, message);
+                model.violate_of(
+                    Subject::record(stream, offset),
+                    Invariant::ExactlyOnce,
+                    message,
+                );
             }
         }
         let covered = (stream, range.start)..(stream, range.end);
@@ -324,7 +336,7 @@ impl Transactions {
             let message = format!(
                 "a transaction committed offset {min} of {input}, but a later stable OffsetFetch returned {offset}"
             );
-            model.violate(Invariant::Atomicity, message);
+            model.violate_of(Subject::log(input), Invariant::Atomicity, message);
         }
     }
 

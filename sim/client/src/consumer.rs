@@ -422,7 +422,7 @@ impl Consumer {
 
     fn request_fetch(&mut self, cx: &mut Cx<'_>) {
         let Some(version) = self.session.version(ApiKey::Fetch) else {
-            cx.checker.violate(
+            cx.violate(
                 Invariant::Protocol,
                 "the broker does not offer Fetch".to_owned(),
             );

@@ -317,7 +317,7 @@ impl Importer {
 
     fn violate(&self, cx: &mut Cx<'_>, what: &str) {
         let message = format!("{}-0 {what}", self.topic());
-        cx.checker.violate(Invariant::InconsistentOffset, message);
+        cx.violate(Invariant::InconsistentOffset, message);
     }
 
     fn after_success(&self, cx: &mut Cx<'_>, step: Step) -> Option<Step> {

@@ -422,7 +422,7 @@ impl Jobs {
     fn violate(&self, cx: &mut Cx<'_>, problem: &str) {
         if self.role == Role::Bystander {
             let message = format!("without a fault, {} {problem}", self.name());
-            cx.checker.violate(Invariant::Bystander, message);
+            cx.violate(Invariant::Bystander, message);
         }
     }
 }

@@ -34,6 +34,7 @@ use bytes::Bytes;
 use trialog_sim_base::choice::{Choices, Subsystem};
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::{ClientId, ToClient};
+use trialog_sim_base::{Rule, Subject};
 use trialog_sim_check::Checker;
 
 pub use session::Profile;
@@ -89,6 +90,11 @@ pub struct Cx<'a> {
 }
 
 impl Cx<'_> {
+    /// Records a violation that concerns this client.
+    pub fn violate(&mut self, rule: impl Into<Rule>, message: String) {
+        (self.checker).violate_of(Subject::Client(self.me), rule, message);
+    }
+
     /// A random number below `bound` for this client. Each `kind` of choice has its own stream.
     pub fn below(&mut self, bound: u64, kind: u64) -> u64 {
         let subject = (self.me as u64) << 8 | kind;

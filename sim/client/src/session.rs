@@ -202,7 +202,7 @@ impl<T> Session<T> {
     /// Sends a request; `tag` is returned with its response.
     pub fn request<R: Request>(&mut self, cx: &mut Cx<'_>, body: &R, tag: T) -> bool {
         let Some(version) = self.version(R::API) else {
-            cx.checker.violate(
+            cx.violate(
                 Invariant::Protocol,
                 format!("the broker does not offer {}", R::API.name()),
             );
@@ -278,7 +278,7 @@ impl<T> Session<T> {
         match decode_response::<R>(frame, version) {
             Ok((_, body)) => Some(body),
             Err(error) => {
-                cx.checker.violate(
+                cx.violate(
                     Invariant::Protocol.graded(Grade::Harm),
                     format!(
                         "the response to {} v{version} cannot be decoded: {error}",
@@ -384,7 +384,7 @@ impl<T> Session<T> {
                 Ok(Some(frame)) => self.on_frame(cx, frame, events),
                 Ok(None) => return,
                 Err(error) => {
-                    cx.checker.violate(
+                    cx.violate(
                         Invariant::Protocol,
                         format!("client {} got an invalid frame: {error}", cx.me),
                     );
@@ -397,7 +397,7 @@ impl<T> Session<T> {
     fn on_frame(&mut self, cx: &mut Cx<'_>, frame: Bytes, events: &mut Vec<SessionEvent<T>>) {
         let correlation = wire::response_correlation_id(&frame).ok();
         let Some(first) = self.in_flight.pop_front() else {
-            cx.checker.violate(
+            cx.violate(
                 Invariant::Protocol,
                 format!(
                     "client {} got a response without a request, with the correlation id {}",
@@ -408,7 +408,7 @@ impl<T> Session<T> {
             return;
         };
         if correlation != Some(first.correlation) {
-            cx.checker.violate(
+            cx.violate(
                 Invariant::Protocol,
                 format!(
                     "client {} got the response to request {} before the one to {}",
@@ -448,7 +448,7 @@ impl<T> Session<T> {
             }
         }
         if response.error_code != ErrorCode::NONE {
-            cx.checker.violate(
+            cx.violate(
                 Invariant::Protocol,
                 format!("ApiVersions v{version} returned {}", response.error_code),
             );

@@ -8,6 +8,7 @@ use trialog_coordinator::TraceEvent;
 use trialog_group::Groups;
 use trialog_sim_base::Rule;
 use trialog_sim_base::net::{ClientId, MachineId, ToClient};
+use trialog_sim_base::{Invariant, Subject};
 use trialog_wire::ids::ConnId;
 use trialog_wire::wire::ApiKey;
 
@@ -36,7 +37,7 @@ pub trait Host: Sized + Debug + 'static {
     type Plan;
 
     /// The environment has found a bug, such as a panic of a node.
-    fn violate(&mut self, rule: impl Into<Rule>, message: String);
+    fn violate_of(&mut self, subject: Subject, rule: impl Into<Rule>, message: String);
 
     /// An event arrives at the client's end of a connection.
     fn on_client_event(env: &mut Env<Self>, client: ClientId, conn: ConnId, event: ToClient);

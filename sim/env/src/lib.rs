@@ -23,13 +23,13 @@ use std::collections::BTreeMap;
 use trialog_base::io::{Effects, Input};
 use trialog_base::work;
 use trialog_core::mark::Mark;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Choices;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::PowerLoss;
 use trialog_sim_base::hash::RollingHash;
 use trialog_sim_base::net::{MachineId, Net};
 use trialog_sim_base::text::plain;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::Machine;
 use trialog_sim_tracer::Tracer;
 
@@ -193,7 +193,9 @@ impl<H: Host> Env<H> {
                 "livelock: simulated time does not advance, and the nodes {} have a timer that is due",
                 plain(&due)
             );
-            return self.host.violate(Invariant::Progress, message);
+            return self
+                .host
+                .violate_of(Subject::World, Invariant::Progress, message);
         }
         H::on_time(self, at);
         self.now = at;

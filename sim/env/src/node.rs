@@ -5,13 +5,13 @@ use trialog_base::config::broker_key;
 
 use trialog_base::event::Event as NodeEvent;
 use trialog_base::io::{DiskError, DiskOp, Effect, Halt, Input, Token, Wake};
-use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Subsystem;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::OpId;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::hash::subject;
 use trialog_sim_base::net::{ConnRole, MachineId, Outcome, conn_role, is_probe};
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::{CHUNK, Target, root_at};
 use trialog_wire::wire::ApiKey;
 
@@ -60,7 +60,8 @@ impl<H: Host> Env<H> {
                 self.schedule_wakeup(machine);
                 self.signal(machine, Signal::Stepped);
             }
-            Err(panic) => self.host.violate(
+            Err(panic) => self.host.violate_of(
+                Subject::Node(machine),
                 Invariant::NodeInvariant,
                 format!("the node panicked: {panic}"),
             ),
@@ -153,7 +154,8 @@ impl<H: Host> Env<H> {
         let mut out = Outcome::default();
         let (now, choices) = (self.now, &mut self.choices);
         match effect {
-            Effect::Connect { host, port, .. } if self.machines.len() == 1 => self.host.violate(
+            Effect::Connect { host, port, .. } if self.machines.len() == 1 => self.host.violate_of(
+                Subject::Node(machine),
                 Invariant::Boundary,
                 format!("a single node connects to {host}:{port}"),
             ),
@@ -229,7 +231,11 @@ impl<H: Host> Env<H> {
             let message = format!(
                 "node {node} cannot connect: it gives up after {timeout_ms} ms, but its DNS lookups take {lookup_ms} ms and socket.connection.setup.timeout.ms allows {configured_ms} ms"
             );
-            self.host.violate(Invariant::Progress.suspected(), message);
+            self.host.violate_of(
+                Subject::Node(machine),
+                Invariant::Progress.suspected(),
+                message,
+            );
         }
     }
 
@@ -245,7 +251,8 @@ impl<H: Host> Env<H> {
                 );
                 self.signal(machine, Signal::Stopped);
             }
-            Halt::Clean => self.host.violate(
+            Halt::Clean => self.host.violate_of(
+                Subject::Node(machine),
                 Invariant::Boundary,
                 "the node stopped without a shutdown request".to_owned(),
             ),
@@ -267,7 +274,8 @@ impl<H: Host> Env<H> {
         } else if self.machines[machine].has_disk_failure {
             self.end_process(machine, Fault::ProcessCrash, SECOND);
         } else {
-            self.host.violate(
+            self.host.violate_of(
+                Subject::Node(machine),
                 Invariant::NodeInvariant,
                 format!("the node halted on a healthy disk: {message}"),
             );
@@ -282,7 +290,8 @@ impl<H: Host> Env<H> {
         let id = match host.disk.submit(op) {
             Ok(id) => id,
             Err(breach) => {
-                self.host.violate(Invariant::Boundary, breach);
+                self.host
+                    .violate_of(Subject::Node(machine), Invariant::Boundary, breach);
                 return;
             }
         };

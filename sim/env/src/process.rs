@@ -1,12 +1,12 @@
 //! Ends the process of a node, and repairs its disk.
 
 use trialog_base::io::Input;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::{Choices, Subsystem};
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::disk::Loss;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::{MachineId, Outcome};
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_trace::Injection;
 
 use crate::{Env, Event, Host, Speed};
@@ -44,7 +44,8 @@ impl<H: Host> Env<H> {
                     incarnation,
                 },
             ),
-            false => self.host.violate(
+            false => self.host.violate_of(
+                Subject::Node(machine),
                 Invariant::Progress,
                 format!(
                     "node {} has not stopped 30 seconds after the shutdown request",

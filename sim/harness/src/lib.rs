@@ -79,7 +79,7 @@ pub type Checked<T = ()> = Result<T, (Invariant, String)>;
 /// The findings of a run that has ended with `outcome` at the simulated time `at`.
 #[must_use]
 pub fn findings(strictness: Strictness, outcome: Checked, at: u64) -> Findings {
-    let violation = |(invariant, message)| Violation::new(invariant, at, Subject::Node, message);
+    let violation = |(invariant, message)| Violation::new(invariant, at, Subject::World, message);
     Findings::of(strictness, outcome.err().map(violation))
 }
 

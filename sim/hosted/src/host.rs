@@ -2,6 +2,7 @@
 
 use trialog_sim_base::Rule;
 use trialog_sim_base::net::{ClientId, ToClient};
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_env::Host;
 use trialog_sim_env::inject::FaultHost;
 use trialog_wire::ids::ConnId;
@@ -19,7 +20,7 @@ pub struct External {
 impl Host for External {
     type Plan = ();
 
-    fn violate(&mut self, _: impl Into<Rule>, message: String) {
+    fn violate_of(&mut self, _: Subject, _: impl Into<Rule>, message: String) {
         self.failure.get_or_insert(message);
     }
 

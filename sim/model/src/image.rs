@@ -32,7 +32,7 @@ pub fn equals_replay(
     lags: bool,
     names: &Names,
 ) -> Result<(), (Subject, String)> {
-    let replayed = replayed(disk, image, lags).map_err(|why| (Subject::Node, why))?;
+    let replayed = replayed(disk, image, lags).map_err(|why| (Subject::Quorum, why))?;
     let Some(replayed) = replayed.filter(|replayed| replayed != image) else {
         return Ok(());
     };
@@ -167,7 +167,7 @@ fn difference(replayed: &Image, image: &Image, names: &Names) -> (Subject, Strin
             plain(&image.get(part))
         )
     });
-    (number.map_or(Subject::Node, Subject::Topic), difference)
+    (number.map_or(Subject::Quorum, Subject::Topic), difference)
 }
 
 /// The description of each part of an image, by the name of that part.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use trialog_sim_base::Subject;
 use trialog_sim_base::ids::{GroupNo, TopicNo, TopicPartition, name_of};
 
 /// A two-way map between numbers and names.
@@ -59,6 +60,14 @@ impl Names {
     /// The number of the group with this id.
     pub fn group_number(&self, name: &str) -> Option<GroupNo> {
         self.groups.numbers.get(name).copied()
+    }
+
+    /// The group with this id, as the subject of a violation.
+    pub fn group_subject(&self, name: &str) -> Subject {
+        match self.group_number(name) {
+            Some(group) => Subject::Group(group, None),
+            None => Subject::GroupId(name.to_owned()),
+        }
     }
 
     /// The name of a partition's log directory.

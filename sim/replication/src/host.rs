@@ -9,6 +9,7 @@ use trialog_group::Groups;
 use trialog_sim_base::Rule;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role};
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_check_cluster::{
     causes, cluster, epoch_starts, expansions, fencing, protection, registrations, replicas,
     restarted_voters, synced_logs, witnesses,
@@ -82,8 +83,8 @@ impl FaultHost for Observer {}
 impl Host for Observer {
     type Plan = ();
 
-    fn violate(&mut self, rule: impl Into<Rule>, message: String) {
-        self.model.violate(rule, message);
+    fn violate_of(&mut self, subject: Subject, rule: impl Into<Rule>, message: String) {
+        self.model.violate_of(subject, rule, message);
     }
 
     fn on_client_event(_: &mut Env, _: ClientId, _: ConnId, _: ToClient) {

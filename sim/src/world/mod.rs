@@ -32,7 +32,7 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::hardware::draw_link;
 use trialog_sim_base::net::Net;
-use trialog_sim_base::{Invariant, Strictness, Verdict};
+use trialog_sim_base::{Invariant, Strictness, Subject, Verdict};
 use trialog_sim_env::Stage;
 use trialog_sim_machine::{Incarnation, Machine};
 use trialog_sim_trace::Trace;
@@ -156,7 +156,10 @@ impl World {
         }
         if !self.env.advance() {
             let message = "deadlock: no event is scheduled".to_owned();
-            self.env.host.checker.violate(Invariant::Progress, message);
+            self.env
+                .host
+                .checker
+                .violate_of(Subject::World, Invariant::Progress, message);
         }
         true
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use trialog_sim_base::{Subject, Violation};
 
+use crate::activity::Activity;
 use crate::decision::Decision;
 use crate::digest::Relevance;
 use crate::event::Event;
@@ -25,6 +26,7 @@ pub struct Clues {
     pub nodes: BTreeSet<i64>,
     message: String,
     stems: BTreeSet<String>,
+    activities: BTreeSet<Activity>,
     at_ns: u64,
 }
 
@@ -45,6 +47,7 @@ impl Clues {
         }
         match violation.subject {
             Subject::Partition(_, Some(affected)) => offsets.extend(affected),
+            Subject::Log(_, affected) => offsets.extend(affected),
             Subject::Conn(conn) => {
                 numbers.extend(i64::try_from(conn.0).ok().map(|id| ("connection", id)));
             }
@@ -52,17 +55,31 @@ impl Clues {
             Subject::Group(..) => offsets.clear(),
             _ => {}
         }
-        let nodes = ["node", "broker", "leader", "follower"].into_iter();
+        let nouns = ["node", "broker", "leader", "follower"].into_iter();
+        let mut nodes = BTreeSet::from_iter(nouns.flat_map(|noun| numbers_after(message, noun)));
+        nodes.extend(violation.subject.node().map(i64::from));
         Clues {
             offsets,
             numbers,
-            nodes: nodes
-                .flat_map(|noun| numbers_after(message, noun))
-                .collect(),
+            nodes,
             message: message.clone(),
             stems: stems(message).collect(),
+            activities: Activity::bearing_on(violation),
             at_ns: violation.at,
         }
+    }
+
+    /// Whether the decision belongs to a background activity that cannot explain the violation.
+    pub fn is_background(&self, decision: &Decision) -> bool {
+        (decision.activity).is_some_and(|activity| !self.activities.contains(&activity))
+    }
+
+    /// Whether the violation names nodes, but none of these.
+    pub fn names_only_others(&self, nodes: impl IntoIterator<Item = i64>) -> bool {
+        let mut nodes = nodes.into_iter().peekable();
+        !self.nodes.is_empty()
+            && nodes.peek().is_some()
+            && !nodes.any(|node| self.nodes.contains(&node))
     }
 
     /// How many significant words of `text` the violation has too.
@@ -93,7 +110,9 @@ impl Clues {
             Relevance::Offset
         } else if decision.is_alarming() {
             Relevance::History
-        } else if NOUNS.into_iter().any(|noun| self.names(decision, noun)) {
+        } else if NOUNS.into_iter().any(|noun| self.names(decision, noun))
+            || (decision.number("offset")).is_some_and(|offset| self.offsets.contains(&offset))
+        {
             Relevance::Named
         } else {
             Relevance::Decision

@@ -1,4 +1,4 @@
-//! The decisions that nodes report, as events. No code here knows a particular decision.
+//! The decisions that nodes report, as events. Only `activity` knows particular decisions.
 
 use std::fmt;
 
@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 use trialog_base::decision::{self as reported, Subject};
 
+use crate::activity::Activity;
 use crate::digest::Entry;
 use crate::event::{Event, Kind, METADATA_LOG, as_map};
 use crate::phrases::{field, offsets};
@@ -24,6 +25,8 @@ pub struct Decision {
     pub broker: Option<i32>,
     #[serde(serialize_with = "as_map")]
     pub inputs: Vec<(&'static str, Value)>,
+    #[serde(skip)]
+    pub(crate) activity: Option<Activity>,
 }
 
 impl Decision {
@@ -36,6 +39,7 @@ impl Decision {
             end: None,
             broker: None,
             inputs: inputs.map(|(name, value)| (name, json(value))).collect(),
+            activity: Activity::of(reported.action),
         };
         let (mut partition, mut group, mut transactional_id) = (None, None, None);
         match reported.subject {
@@ -78,6 +82,7 @@ impl Decision {
         Entry {
             relevance: rating.relevance,
             count: rating.count,
+            is_of_other_node: rating.is_of_other_node,
             actor: format!("{parties:?} {subject:?}"),
             kind: format!("{}, {}", self.action, self.reason),
             text,
@@ -96,7 +101,23 @@ impl Decision {
     }
 
     pub fn affects(&self, offset: i64) -> bool {
-        self.start.is_some_and(|start| start <= offset) && self.end.is_none_or(|end| offset < end)
+        // A decision about a group has its offsets among the inputs.
+        let (start, end) = match (self.start, self.number("below")) {
+            (None, Some(below)) => (self.number("from"), Some(below)),
+            (start, _) => (start, self.end),
+        };
+        start.is_some_and(|start| start <= offset) && end.is_none_or(|end| offset < end)
+    }
+
+    /// Whether it is a fetch's, and its input `partitions` has this one.
+    pub fn lists(&self, partition: &str) -> bool {
+        let listed = self.input("partitions").and_then(Value::as_array);
+        listed.is_some_and(|names| names.iter().any(|name| name == partition))
+    }
+
+    /// Whether it belongs to an activity that holds nothing up.
+    pub fn is_passive(&self) -> bool {
+        self.activity.is_some_and(Activity::is_passive)
     }
 }
 

@@ -18,6 +18,8 @@ const INDENT: usize = 14;
 const ENTRY_LINES_MAX: usize = 6;
 /// One actor's earlier decisions or messages of a kind are folded even if lines are free.
 const REPEATS_MAX: usize = 3;
+/// An entry about a node that the violation does not name counts as so many kinds further away.
+const OTHER_NODE_DISTANCE: usize = 6;
 
 /// How an entry relates to the violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +54,8 @@ pub struct Entry {
     pub relevance: Relevance,
     /// How many events of the run are like it, if that is known. A rare one comes first.
     pub count: usize,
+    /// The violation names nodes, and the entry concerns none of them.
+    pub is_of_other_node: bool,
     /// An entry repeats another if both have the same actor and kind.
     pub actor: String,
     pub kind: String,
@@ -65,6 +69,7 @@ impl Entry {
         Entry {
             relevance: Relevance::Essential,
             count: 1,
+            is_of_other_node: false,
             actor: String::new(),
             kind: text.clone(),
             text,
@@ -90,7 +95,7 @@ impl Relevance {
     fn kind_max(self) -> usize {
         match self {
             Relevance::Routine => 1,
-            Relevance::Offset => REPEATS_MAX,
+            Relevance::Offset | Relevance::Context => REPEATS_MAX,
             _ => usize::MAX,
         }
     }
@@ -104,12 +109,13 @@ impl Relevance {
     }
 }
 
-/// The preface, the heading, and the most relevant of `entries`, which are in order of time.
+/// The preface, the heading, the `outline`, and the most relevant of `entries`, which are in order of time.
 /// `events` counts all events of the subject, including those without an entry.
 pub fn digest(
     preface: Option<&str>,
     subject: &str,
     events: usize,
+    outline: &[String],
     entries: &[Entry],
 ) -> Vec<String> {
     let mut lines = preface.map(clipped).unwrap_or_default();
@@ -123,12 +129,13 @@ pub fn digest(
     for index in by_priority(entries) {
         shown.insert(index);
         // The heading takes one more line.
-        if lines.len() + render(entries, &ordinals, &shown).len() >= LINES_MAX {
+        if lines.len() + outline.len() + render(entries, &ordinals, &shown).len() >= LINES_MAX {
             shown.remove(&index);
             break;
         }
     }
     lines.push(heading(subject, events.saturating_sub(shown.len())));
+    lines.extend_from_slice(outline);
     lines.extend(render(entries, &ordinals, &shown));
     lines
 }
@@ -206,7 +213,8 @@ fn queue(entries: &[Entry], relevance: Relevance) -> Vec<usize> {
             let of_kind = count(&mut kinds, kind);
             if of_kind < relevance.kind_max() {
                 let frequency = entries[index].count.max(1).ilog2() as usize;
-                let distance = kinds.len() + 2 * of_kind + 4 * repeats + 4 * frequency;
+                let remoteness = OTHER_NODE_DISTANCE * usize::from(entries[index].is_of_other_node);
+                let distance = kinds.len() + 2 * of_kind + 4 * repeats + 4 * frequency + remoteness;
                 ranked.push((distance, Reverse(index)));
             }
         }
@@ -240,6 +248,7 @@ mod tests {
         Entry {
             relevance,
             count: 1,
+            is_of_other_node: false,
             actor: "node 1".to_owned(),
             kind: kind_of(text),
             text: text.to_owned(),
@@ -251,7 +260,7 @@ mod tests {
         let mut entries = vec![entry(Relevance::Decision, "truncates")];
         entries.extend((1..=105).map(|n| entry(Relevance::Decision, &format!("pre-vote {n}"))));
         assert_eq!(
-            digest(None, "the log", entries.len(), &entries),
+            digest(None, "the log", entries.len(), &[], &entries),
             [
                 "What happened to the log; 102 other events omitted:",
                 "truncates",
@@ -268,7 +277,7 @@ mod tests {
         let mut entries = vec![entry(Relevance::Offset, "commits")];
         entries.extend(vec![entry(Relevance::History, &long); 100]);
         entries.push(entry(Relevance::Essential, "VIOLATED"));
-        let lines = digest(Some(&long), "the log", entries.len(), &entries);
+        let lines = digest(Some(&long), "the log", entries.len(), &[], &entries);
         assert!((LINES_MAX - ENTRY_LINES_MAX..=LINES_MAX).contains(&lines.len()));
         assert_eq!(lines[ENTRY_LINES_MAX + 1], "commits");
         assert_eq!(lines[lines.len() - 1], "VIOLATED");

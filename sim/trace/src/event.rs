@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
+use crate::activity::Activity;
 use crate::cleaning::Cleaning;
 use crate::decision::Decision;
 use crate::injection::{Injection, Phase};
@@ -122,7 +123,7 @@ pub enum Kind {
 pub enum Rank {
     /// Raw inputs and effects.
     Io,
-    /// A message that repeats the previous one, or that carries no state.
+    /// A message that repeats the previous one or carries no state, and the decisions of a read.
     Idle,
     /// Appends, syncs, reads and commits.
     #[default]
@@ -330,6 +331,14 @@ impl Event {
             Kind::Io { .. } => Rank::Io,
             Kind::Message(message) => message.body.rank,
             Kind::Fault(Injection::Armed { .. }) => Rank::Idle,
+            Kind::Decision(decision)
+                if matches!(
+                    decision.activity,
+                    Some(Activity::Serving | Activity::Reading)
+                ) =>
+            {
+                Rank::Idle
+            }
             // Retention and the cleaner decide all the time.
             Kind::Decision(_) if self.partition.is_some() => Rank::Routine,
             Kind::Disk { .. } | Kind::File { .. } => Rank::Routine,
@@ -381,6 +390,9 @@ impl Event {
     pub(crate) fn concerns(&self, partition: &str) -> bool {
         self.partition.as_deref() == Some(partition)
             || self.topic.as_deref() == Some(topic_of(partition))
+            || self
+                .decision()
+                .is_some_and(|decision| decision.lists(partition))
             || matches!(&self.kind, Kind::Transaction(transaction) if transaction.partitions.iter().any(|name| name == partition))
     }
 

@@ -4,13 +4,17 @@
 //! their acknowledgement, and the last events of each kind before the violation. A violation that names a transaction follows that
 //! instead, and leaves out what preceded it. The decisions that `suspects` finds are always kept.
 //!
-//! The full text and the report show all of these. The default text is a digest of them.
+//! The full text and the report show all of these. The default text is a digest of them, after
+//! an outline of the subject's elections, ISR changes and faults.
 
 mod decisions;
 mod groups;
+mod outline;
 mod relevance;
 mod share;
 mod storage;
+#[cfg(test)]
+mod tests;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +24,7 @@ use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::text::printable;
 use trialog_sim_base::{Invariant, Violation};
 
+use self::outline::Outline;
 use crate::clues::Clues;
 use crate::digest::{digest, heading, wrap};
 use crate::event::{Event, Kind, METADATA_LOG, Rank, Replica, Role, Status};
@@ -46,6 +51,7 @@ pub(crate) struct Failure {
     pub focus: Focus,
     clues: Clues,
     suspects: Suspects,
+    outline: Outline,
     /// The index of the response that made the broken guarantee, if a client got one.
     pub acknowledgement: Option<usize>,
     /// The indexes of the explaining events. The last is the violation.
@@ -64,16 +70,21 @@ impl Trace {
         let failure = violation.map(|violation| {
             let end = events.partition_point(|event| event.at_ns <= violation.at);
             let focus = Focus::of(violation, client, &events[..end]);
+            let clues = Clues::of(violation);
             let mut selection = Selection {
                 events: &events[..end],
                 focus: &focus,
+                clues: &clues,
                 from: 0,
                 selected: set_of([end]),
             };
-            let clues = Clues::of(violation);
-            let acknowledgement = selection.select(violation, &clues);
-            let suspects = selection.suspects(&clues);
-            let selected = selection.selected;
+            let acknowledgement = selection.select(violation);
+            let suspects = selection.suspects();
+            let mut selected = selection.selected;
+            let mut anchors_ns = vec![violation.at];
+            anchors_ns.extend(acknowledgement.map(|index| events[index].at_ns));
+            let outline = Outline::of(&events[..end], &focus, &clues.nodes, &anchors_ns);
+            selected.extend(&outline.shown);
             let mut waits = Vec::new();
             if violation.invariant == Invariant::Progress && focus.has_log {
                 waits = self::waits(&events[..end], &focus.partition, violation.at);
@@ -87,6 +98,7 @@ impl Trace {
                 focus,
                 clues,
                 suspects,
+                outline,
                 acknowledgement,
                 selected,
                 waits,
@@ -133,7 +145,8 @@ impl Trace {
         digest(
             self.preface().as_deref(),
             &printable(failure.focus.subject().to_owned()),
-            omitted + failure.selected.len(),
+            omitted + failure.selected.len() - failure.outline.shown.len(),
+            &failure.outline.lines,
             &failure.entries(&self.events),
         )
     }
@@ -176,6 +189,7 @@ fn is_stop(event: &Event) -> bool {
 struct Selection<'a> {
     events: &'a [Event],
     focus: &'a Focus,
+    clues: &'a Clues,
     /// The index before which [`Selection::before`] selects nothing.
     from: usize,
     selected: BTreeSet<usize>,
@@ -183,7 +197,7 @@ struct Selection<'a> {
 
 impl Selection<'_> {
     /// Selects the explanation, and returns the broken acknowledgement.
-    fn select(&mut self, violation: &Violation, clues: &Clues) -> Option<usize> {
+    fn select(&mut self, violation: &Violation) -> Option<usize> {
         let mut acknowledgement = None;
         if let Some(start) = self.named_transactions(violation) {
             self.from = start;
@@ -207,7 +221,7 @@ impl Selection<'_> {
             }
         }
         self.deliveries(violation);
-        self.decisions(violation, clues);
+        self.decisions(violation);
         self.group_of_client();
         self.storage(acknowledgement);
         self.faults(acknowledgement);
@@ -399,6 +413,11 @@ impl Selection<'_> {
                 && event.message().is_some_and(|message| {
                     message.api == "AlterPartitionReassignments" && message.body.is_ok()
                 })
+        });
+        self.last(6, &|event| {
+            focus.topic.is_some()
+                && event.topic == focus.topic
+                && (event.message()).is_some_and(|message| message.response && message.body.is_ok())
         });
         if violation.invariant == Invariant::Derived {
             let prefix = focus

@@ -1,4 +1,4 @@
-//! The partition, group or client that a violation concerns.
+//! The partition, group, client or node that a violation concerns.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +24,12 @@ pub struct Focus {
     pub client: Option<String>,
     /// The transactional id that the violation or its client names.
     pub transactional_id: Option<String>,
+    /// The node, if the violation concerns its process or its disk.
+    #[serde(skip)]
+    pub node: Option<i32>,
+    /// The name of the subject in headings.
+    #[serde(skip)]
+    name: String,
     /// False if the subject has no log, such as a connection. `partition` is then only the default.
     #[serde(skip)]
     pub has_log: bool,
@@ -38,33 +44,46 @@ impl Focus {
         let mut focus = Focus {
             partition: METADATA_LOG.to_owned(),
             client,
+            node: violation.subject.node(),
             ..Focus::default()
         };
         let name = |tp: trialog_sim_base::ids::TopicPartition| {
             format!("{}-{}", topic_name(tp.topic), tp.index)
         };
-        match violation.subject {
+        match &violation.subject {
             Subject::Partition(tp, offsets) => {
-                (focus.partition, focus.offsets) =
-                    (name(tp), offsets.filter(|[first, _]| *first >= 0))
+                focus.partition = name(*tp);
+                focus.offsets = offsets.filter(|[first, _]| *first >= 0);
             }
+            Subject::Log(log, offset) => {
+                focus.partition.clone_from(log);
+                focus.offsets = offset
+                    .filter(|offset| *offset >= 0)
+                    .map(|offset| [offset; 2]);
+            }
+            Subject::Quorum => {}
             Subject::Group(group, tp) => {
-                (focus.group, focus.consumed) = (Some(group_name(group)), tp.map(name))
+                focus.group = Some(group_name(*group));
+                focus.consumed = tp.map(name);
             }
-            Subject::Topic(topic) => focus.topic = Some(topic_name(topic)),
-            // Internal topics and the groups of fuzzers have no number in the checkers, and a panic has only its text.
-            Subject::Node | Subject::Client(_) | Subject::Conn(_) => {
-                focus.group = first_named(
-                    &violation.message,
-                    events.iter().filter_map(|event| event.group.as_deref()),
-                );
-                if let Some(partition) = first_named(
-                    &violation.message,
-                    events.iter().filter_map(|event| event.partition.as_deref()),
-                ) {
-                    focus.partition = partition;
-                }
+            Subject::Topic(topic) => focus.topic = Some(topic_name(*topic)),
+            Subject::GroupId(id) => {
+                focus.group = Some(id.clone());
+                focus.follow_named_log(&violation.message, events);
             }
+            // A panic, or a breach of the disk's contract, has only its text.
+            Subject::Client(_) | Subject::Conn(_) | Subject::Node(_) | Subject::World => {
+                let groups = events.iter().filter_map(|event| event.group.as_deref());
+                focus.group = first_named(&violation.message, groups);
+                focus.follow_named_log(&violation.message, events);
+            }
+        }
+        if matches!(violation.subject, Subject::Quorum | Subject::World)
+            && focus.partition == METADATA_LOG
+            && focus.group.is_none()
+        {
+            let topics = events.iter().filter_map(|event| event.topic.as_deref());
+            focus.topic = first_named(&violation.message, topics);
         }
         focus.transactional_id = first_named(
             &format!(
@@ -87,12 +106,17 @@ impl Focus {
                 .client
                 .get_or_insert_with(|| format!("connection {}", conn.0));
         }
-        // The controller decides about topics, and about whatever has no subject of its own.
+        let names_quorum = names_in(&violation.message)
+            .any(|word| [METADATA_LOG, "metadata", "controller", "quorum"].contains(&word));
+        if names_quorum && focus.partition == METADATA_LOG {
+            focus.node = None;
+        }
+        focus.name = focus.narrowest();
+        // The controller decides about topics, and about the cluster as a whole.
         focus.has_log = focus.partition != METADATA_LOG
             || focus.topic.is_some()
-            || focus.subject() == METADATA_LOG
-            || names_in(&violation.message)
-                .any(|word| [METADATA_LOG, "metadata", "controller", "quorum"].contains(&word));
+            || focus.name == METADATA_LOG
+            || names_quorum;
         if let Subject::Partition(tp, _) = violation.subject
             && name_of(tp.topic) != tp.topic
         {
@@ -111,15 +135,26 @@ impl Focus {
     }
 
     pub fn subject(&self) -> &str {
+        &self.name
+    }
+
+    fn follow_named_log(&mut self, message: &str, events: &[Event]) {
+        let logs = events.iter().filter_map(|event| event.partition.as_deref());
+        if let Some(log) = first_named(message, logs) {
+            self.partition = log;
+        }
+    }
+
+    /// The name of the narrowest entity that it has.
+    fn narrowest(&self) -> String {
         let partition = Some(&self.partition).filter(|name| *name != METADATA_LOG);
-        let named = self
-            .group
-            .as_ref()
+        let named = (self.group.as_ref())
             .or(self.topic.as_ref())
             .or(partition)
             .or(self.client.as_ref())
             .or(self.transactional_id.as_ref());
-        named.unwrap_or(&self.partition)
+        let node = self.node.map(|id| format!("node {id}"));
+        (named.cloned().or(node)).unwrap_or_else(|| self.partition.clone())
     }
 
     /// Whether the event concerns the subject itself.
@@ -141,6 +176,7 @@ impl Focus {
             true if self.transactional_id.is_some() => {
                 event.transactional_id == self.transactional_id
             }
+            true if self.node.is_some() => event.node == self.node,
             _ => event.group.is_none() && event.concerns(&self.partition),
         }
     }

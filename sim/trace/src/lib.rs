@@ -4,6 +4,7 @@
 //! `trialog-sim-tracer` derives the events from nodes, so this package needs none.
 #![forbid(unsafe_code)]
 
+mod activity;
 mod cleaning;
 mod clues;
 #[expect(missing_docs, reason = "most fields have the names of Kafka's terms")]

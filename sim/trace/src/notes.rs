@@ -79,13 +79,18 @@ impl Note {
         }
     }
 
-    fn entry(&self, subjects: &Subjects, rate: impl Fn(&Decision) -> Rating) -> Entry {
+    fn entry(
+        &self,
+        subjects: &Subjects,
+        clues: &Clues,
+        rate: impl Fn(&Event, &Decision) -> Rating,
+    ) -> Entry {
         let line = self.line(subjects);
         let text = match &self.content {
             Content::Text(text) => text,
             Content::Decision(event) => {
                 let decision = event.decision().expect("the event is a decision");
-                return decision.entry(event, rate(decision), line);
+                return decision.entry(event, rate(event, decision), line);
             }
         };
         let relevance = match (subjects, text.len() - text.trim_start().len()) {
@@ -99,6 +104,7 @@ impl Note {
         Entry {
             relevance,
             count: 1,
+            is_of_other_node: clues.names_only_others(nodes.iter().copied()),
             actor: format!("{nodes:?} {:?}", subjects.named_in(text)),
             kind: kind_of(text),
             text: line,
@@ -124,7 +130,9 @@ impl Subjects {
         let decisions = (related.iter()).filter_map(|(index, note)| Some((*index, note.event()?)));
         let suspects = Suspects::among(decisions, &clues, |_, _| true);
         let mut entries = Vec::from_iter(related.iter().map(|(index, note)| {
-            note.entry(self, |decision| suspects.rate(*index, decision, &clues))
+            note.entry(self, &clues, |event, decision| {
+                suspects.rate(*index, event, decision, &clues)
+            })
         }));
         entries.extend(wait_of(violation, events).map(Entry::essential));
         let subject = match self {
@@ -133,7 +141,13 @@ impl Subjects {
             Subjects::Ids(_) if affected.is_empty() => "the coordinator".to_owned(),
             Subjects::Logs(_) | Subjects::Ids(_) => Vec::from_iter(affected).join(" and "),
         };
-        digest(Some(&setup.line(self)), &subject, entries.len(), &entries)
+        digest(
+            Some(&setup.line(self)),
+            &subject,
+            entries.len(),
+            &[],
+            &entries,
+        )
     }
 
     fn named_in(&self, text: &str) -> BTreeSet<&str> {
@@ -155,7 +169,7 @@ fn wait_of(violation: &Violation, notes: &[Note]) -> Option<String> {
         let event = note.event()?;
         let decision = event.decision()?;
         let (time, _action) = note.time.split_once('#')?;
-        (event.node == Some(node) && decision.concerns_own_records())
+        (event.node == Some(node) && decision.concerns_own_records() && !decision.is_passive())
             .then(|| (time.trim().to_owned(), node, decision))
     });
     let cause = last_decision(decisions).filter(|_| violation.invariant == Invariant::Progress)?;
@@ -174,7 +188,7 @@ mod tests {
     }
 
     fn explain(subjects: &Subjects, notes: &[Note], message: &str) -> String {
-        let violation = Violation::new(Invariant::Lost, 0, Subject::Node, message.to_owned());
+        let violation = Violation::new(Invariant::Lost, 0, Subject::World, message.to_owned());
         subjects.explain(notes, Some(&violation)).join("\n")
     }
 

@@ -26,6 +26,8 @@ pub struct Rating {
     pub relevance: Relevance,
     /// How often the run has taken its action.
     pub count: usize,
+    /// The violation names nodes, and the decision concerns none of them.
+    pub is_of_other_node: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -47,11 +49,17 @@ impl Suspects {
         is_related: impl Fn(usize, &Event) -> bool,
     ) -> Suspects {
         let (mut counts, mut best) = (BTreeMap::new(), BTreeMap::new());
+        let mut total = 0;
         for (index, event) in events {
             let Some(decision) = event.decision() else {
                 continue;
             };
             *counts.entry(decision.action).or_insert(0) += 1;
+            // Reads are so many that nothing else would be routine beside them.
+            total += usize::from(!decision.is_passive());
+            if clues.is_background(decision) {
+                continue;
+            }
             let is_related = is_related(index, event);
             if let Some(score) = score(event, decision, clues, is_related) {
                 let kind = (decision.action, decision.reason);
@@ -60,7 +68,6 @@ impl Suspects {
                 *held = (score, index).max(*held);
             }
         }
-        let total: usize = counts.values().sum();
         let routine_min = ROUTINE_MIN.max(total * ROUTINE_PERCENT_MIN / 100);
         let mut ranked = Vec::from_iter(best.into_iter().map(|((kind, _), (score, index))| {
             let rarity = usize::from(counts[kind.0] < routine_min);
@@ -83,16 +90,21 @@ impl Suspects {
     }
 
     /// Rates the decision at `index`, which concerns the violation's subject.
-    pub fn rate(&self, index: usize, decision: &Decision, clues: &Clues) -> Rating {
+    pub fn rate(&self, index: usize, event: &Event, decision: &Decision, clues: &Clues) -> Rating {
         let count = self.counts.get(decision.action).copied().unwrap_or(0);
         let relevance = match clues.relevance(decision) {
             _ if self.indexes.contains(&index) => Relevance::Suspect,
+            _ if clues.is_background(decision) => Relevance::Folded,
             Relevance::Named | Relevance::Decision if count >= self.routine_min => {
                 Relevance::Routine
             }
             relevance => relevance,
         };
-        Rating { relevance, count }
+        Rating {
+            relevance,
+            count,
+            is_of_other_node: clues.names_only_others(parties(event, decision)),
+        }
     }
 }
 
@@ -109,13 +121,7 @@ fn score(event: &Event, decision: &Decision, clues: &Clues, is_related: bool) ->
     {
         return None;
     }
-    let follower = decision.number("follower");
-    let parties = [
-        event.node.map(i64::from),
-        decision.broker.map(i64::from),
-        follower,
-    ];
-    let named_parties = parties.into_iter().flatten();
+    let named_parties = parties(event, decision);
     let weights = [
         (4, usize::from(has_error)),
         (2, usize::from(is_last)),
@@ -132,4 +138,10 @@ fn score(event: &Event, decision: &Decision, clues: &Clues, is_related: bool) ->
         ),
     ];
     Some(weights.iter().map(|(weight, count)| weight * count).sum())
+}
+
+/// The deciding node, and the broker or follower that it decides about.
+fn parties(event: &Event, decision: &Decision) -> impl Iterator<Item = i64> {
+    let nodes = [event.node, decision.broker].into_iter().flatten();
+    nodes.map(i64::from).chain(decision.number("follower"))
 }

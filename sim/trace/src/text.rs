@@ -60,6 +60,11 @@ impl Event {
 
     /// The actor, the subject unless it is `implied`, and the description.
     pub(crate) fn sentence(&self, implied: Option<&str>) -> String {
+        self.headed(implied, self.description())
+    }
+
+    /// [`Event::sentence`] with another description.
+    pub(crate) fn headed(&self, implied: Option<&str>, description: String) -> String {
         let partition = self
             .partition
             .as_ref()
@@ -81,8 +86,8 @@ impl Event {
             head += &format!(" [{subject}]");
         }
         match head.is_empty() {
-            true => self.description(),
-            false => format!("{head}: {}", self.description()),
+            true => description,
+            false => format!("{head}: {description}"),
         }
     }
 
@@ -315,6 +320,23 @@ fn replica(Change { now, before }: &Change<Replica>) -> String {
 
 /// The metadata of a partition, with an arrow in each field that differs from `before`.
 pub fn partition(now: &Partition, before: Option<&Partition>) -> String {
+    let fields = partition_fields(now, before, |name, value| value != "[]" || name == "ISR");
+    format!("{fields}, partition epoch {}", now.partition_epoch)
+}
+
+/// As [`partition`], with only the leader, the ISR and the fields that have changed.
+pub fn partition_change(Change { now, before }: &Change<Partition>) -> String {
+    partition_fields(now, before.as_ref(), |name, _| {
+        matches!(name, "leader" | "ISR") || (name == "replicas" && before.is_none())
+    })
+}
+
+/// `shows` takes the name and the value of each unchanged field.
+fn partition_fields(
+    now: &Partition,
+    before: Option<&Partition>,
+    shows: impl Fn(&str, &str) -> bool,
+) -> String {
     let fields = |state: &Partition| {
         [
             ("leader", or_none(state.leader)),
@@ -327,7 +349,7 @@ pub fn partition(now: &Partition, before: Option<&Partition>) -> String {
             ("removing", list(&state.removing)),
         ]
     };
-    let mut text = match before.and_then(|before| Some((now.unclean_leader(before)?, before))) {
+    let label = match before.and_then(|before| Some((now.unclean_leader(before)?, before))) {
         Some((leader, before)) if before.last_known_elr.contains(&leader) => {
             "unclean election of the last known leader: ".to_owned()
         }
@@ -336,14 +358,15 @@ pub fn partition(now: &Partition, before: Option<&Partition>) -> String {
         }
         None => String::new(),
     };
+    let mut parts = Vec::new();
     for ((name, new), (_, old)) in fields(now).into_iter().zip(fields(before.unwrap_or(now))) {
         if new != old {
-            text += &format!("{name} {old} → {new}, ");
-        } else if new != "[]" || name == "ISR" {
-            text += &format!("{name} {new}, ");
+            parts.push(format!("{name} {old} → {new}"));
+        } else if shows(name, &new) {
+            parts.push(format!("{name} {new}"));
         }
     }
-    format!("{text}partition epoch {}", now.partition_epoch)
+    label + &parts.join(", ")
 }
 
 /// A member id, with its client id unless it starts with that.

@@ -205,6 +205,7 @@ impl Decider {
     fn covers(self, event: &Event, decision: &Decision, log: &str) -> bool {
         let follower = decision.number("follower");
         match self {
+            _ if decision.is_passive() => false,
             Decider::Replica(node) => {
                 event.concerns(log) && event.node == Some(node) && decision.concerns_own_records()
             }
@@ -213,7 +214,10 @@ impl Decider {
                     || decision.broker == Some(node)
             }
             Decider::Leadership => {
-                event.concerns(log) && decision.start.is_none() && follower.is_none()
+                event.concerns(log)
+                    && decision.start.is_none()
+                    && follower.is_none()
+                    && decision.activity.is_none()
             }
         }
     }

@@ -227,9 +227,11 @@ impl Tracer {
 
     /// Call first after a step, even if it has panicked.
     pub fn take_decisions(&mut self, at: u64, node: i32, out: &mut Effects) {
-        for decision in out.decisions.take() {
-            self.events.push(Decision::event(at, node, decision));
-        }
+        let rank_min = self.detail.min(Rank::Routine);
+        let decisions = out.decisions.take().into_iter();
+        let events = decisions.map(|decision| Decision::event(at, node, decision));
+        self.events
+            .extend(events.filter(|event| event.rank() >= rank_min));
     }
 
     /// Call after a step, with the events of the node's group coordinator.

@@ -14,7 +14,7 @@ use trialog_tests::broker::{self, Setup, binary, finish};
 use trialog_tests::client::{PLAIN, batch, text};
 
 /// The first plan in which a mutant fails with a violation that is `wanted`.
-pub fn failing(mutant: Mutant, nodes: usize, accepts: fn(Subject) -> bool) -> Plan {
+pub fn failing(mutant: Mutant, nodes: usize, accepts: fn(&Subject) -> bool) -> Plan {
     let options = Options {
         nodes,
         mutant: Some(mutant),
@@ -24,7 +24,7 @@ pub fn failing(mutant: Mutant, nodes: usize, accepts: fn(Subject) -> bool) -> Pl
     let fails = |plan: &Plan| {
         run_plan(plan)
             .violation
-            .is_some_and(|violation| accepts(violation.subject))
+            .is_some_and(|violation| accepts(&violation.subject))
     };
     (1..100)
         .map(|seed| options.plan(seed))
@@ -177,6 +177,29 @@ fn an_explanation_keeps_every_metadata_change_and_the_cause() {
         let (_, description) = change.split_once(": ").expect("an actor");
         assert!(text.contains(description), "{change} is not in {text}");
     }
+}
+
+#[test]
+fn an_explanation_begins_with_the_outline_and_shows_the_faulty_read() {
+    let mutant = const { mutant::named("ServeAboveHighWatermark") };
+    let plan = failing(mutant, 1, |subject| {
+        matches!(subject, Subject::Partition(..))
+    });
+    let (report, trace) = trace_plan(&plan, Rank::Idle);
+    assert_eq!(report, run_plan(&plan), "tracing changed the run");
+    let text = explanation(&trace);
+    assert_in_order(
+        &text,
+        &[
+            "Elections, ISR changes and faults",
+            "METADATA: leader 1",
+            "The steps to the violation",
+            "reads records",
+            "bound=",
+            "VIOLATED above-high-watermark",
+        ],
+    );
+    assert!(!text.contains("journals records"), "{text}");
 }
 
 #[test]

@@ -210,9 +210,9 @@ impl Disk {
         let mut segments = self.file(journal)?.has_entries_for.iter();
         segments.find_map(|&(topic_id, partition, base)| {
             let segment = self.file(self.segment(root, topic_id, partition, base)?)?;
+            let log = self.log_name(root, topic_id, partition)?;
             let mut entries = segment.journaled.entries.iter();
-            (entries.any(|(file, _)| *file == journal))
-                .then(|| format!("segment {base} of partition {partition} of topic {topic_id}"))
+            (entries.any(|(file, _)| *file == journal)).then(|| format!("segment {base} of {log}"))
         })
     }
 

@@ -11,8 +11,8 @@ use trialog_coordinator::TraceEvent;
 use trialog_core::node::Node;
 use trialog_group::Groups;
 use trialog_quorum::records::Content;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::node_id;
 use trialog_sim_model::Model;
 use trialog_sim_model::coverage::error_codes;
@@ -93,7 +93,7 @@ impl Check for Commits {
                     write.api.name(),
                     write.last
                 );
-                model.violate(Invariant::Unsynced, message);
+                model.violate_of(Subject::Quorum, Invariant::Unsynced, message);
             }
         }
     }

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_core::node::Node;
 use trialog_metadata::Image;
 use trialog_quorum::{QuorumState, state_file};
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::voter_set::Replica;
 use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::Model;
@@ -167,7 +167,7 @@ impl Fencing {
                 "node {} voted for both {first} and {candidate} in epoch {epoch}",
                 voter + 1
             );
-            model.violate(Invariant::Fencing, message);
+            model.violate_of(Subject::Quorum, Invariant::Fencing, message);
         }
     }
 
@@ -190,7 +190,11 @@ impl Fencing {
         let id = machine + 1;
         let mut check = |outdated: &Outdated, partition, code| {
             if let Some(why) = outdated.get(&partition).filter(|_| code == ErrorCode::NONE) {
-                model.violate(Invariant::Fencing, format!("node {id} accepted {why}"));
+                model.violate_of(
+                    Subject::Conn(conn),
+                    Invariant::Fencing,
+                    format!("node {id} accepted {why}"),
+                );
             }
         };
         match watched {
@@ -236,7 +240,11 @@ impl Fencing {
                                     "node {id} ended the open transaction of producer {producer} in {}-{index} with the marker of an earlier one",
                                     topic.name
                                 );
-                                model.violate(Invariant::Fencing, message);
+                                model.violate_of(
+                                    Subject::log(format_args!("{}-{index}", topic.name)),
+                                    Invariant::Fencing,
+                                    message,
+                                );
                             }
                         }
                     }
@@ -250,7 +258,7 @@ impl Fencing {
                     let message = format!(
                         "node {id} supported candidate {candidate} with a new disk, before it had caught up. The candidate may lack records that the old disk had committed"
                     );
-                    model.violate(Invariant::Election, message);
+                    model.violate_of(Subject::Quorum, Invariant::Election, message);
                 }
             }
             Some((version, Watched::Vote { epoch, candidate })) => {
@@ -262,7 +270,7 @@ impl Fencing {
                     let message = format!(
                         "node {id} voted for {candidate} in epoch {epoch} before quorum-state was synced"
                     );
-                    model.violate(Invariant::Unsynced, message);
+                    model.violate_of(Subject::Quorum, Invariant::Unsynced, message);
                 }
             }
         }
@@ -282,7 +290,7 @@ impl Fencing {
                 let message = format!(
                     "the leader of epoch {epoch} committed the metadata up to {end} by a record of epoch {last}"
                 );
-                model.violate(Invariant::LeaderEpoch, message);
+                model.violate_of(Subject::Quorum, Invariant::LeaderEpoch, message);
             }
         }
     }
@@ -318,7 +326,7 @@ impl Fencing {
                     "node {} has not resigned, though its removal is committed: {overdue}",
                     at + 1
                 );
-                return model.violate(Invariant::VoterSet.suspected(), message);
+                return model.violate_of(Subject::Quorum, Invariant::VoterSet.suspected(), message);
             }
             let fetches = self.fetched.iter().filter(|((to, _), _)| *to == at);
             let has_majority_since = |start: &u64| {
@@ -337,7 +345,7 @@ impl Fencing {
                     "node {} has not resigned, though no majority fetches from it: {overdue}",
                     at + 1
                 );
-                model.violate(Invariant::Progress.suspected(), message);
+                model.violate_of(Subject::Quorum, Invariant::Progress.suspected(), message);
             }
         }
     }

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use trialog_base::io::Parts;
 use trialog_quorum::records::{Content, Control, decode};
 use trialog_quorum::{Checkpoint, SnapshotId};
-use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::plain;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::{Machine, machine_of};
 use trialog_sim_model::Model;
 use trialog_sim_model::image::{METADATA_LOG, segments};
@@ -242,7 +242,7 @@ impl Quorum {
             let message = format!(
                 "epoch {epoch} of the metadata quorum has two leaders: node {known} according to {before}, and node {leader} according to {source}"
             );
-            model.violate(Invariant::LeaderEpoch, message);
+            model.violate_of(Subject::Quorum, Invariant::LeaderEpoch, message);
         }
     }
 
@@ -286,7 +286,7 @@ impl Quorum {
                 "the metadata up to offset {last} was committed, but only the nodes {} have it, which are no majority of the voters",
                 plain(&nodes)
             );
-            model.violate(Invariant::Lost, message);
+            model.violate_of(Subject::Quorum, Invariant::Lost, message);
         }
     }
 
@@ -319,7 +319,7 @@ impl Quorum {
                     "the committed metadata at offset {base} has changed: it was a batch of epoch {} at offset {at}, and node {node} now has a different one of epoch {}",
                     before.epoch, fingerprint.epoch
                 );
-                model.violate(Invariant::InconsistentOffset, message);
+                model.violate_of(Subject::Quorum, Invariant::InconsistentOffset, message);
             }
             Some(_) => {}
         }

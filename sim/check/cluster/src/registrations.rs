@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trialog_base::io::Input;
 use trialog_metadata::{Image, features};
-use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::{Machine, machine_of, node_id};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
@@ -109,7 +109,7 @@ impl Check for Registrations {
                     let message = format!(
                         "broker {id} has all its synced data, but registered as one that may have lost records; no deleted log that is assigned to it again has been electable since, or was still in its manifest"
                     );
-                    model.violate(Invariant::Isr, message);
+                    model.violate_of(Subject::broker(*id), Invariant::Isr, message);
                 }
             }
             let mut partitions = image.topics.partitions_after(None);
@@ -118,7 +118,7 @@ impl Check for Registrations {
             {
                 let message =
                     format!("broker {id} registered after an unclean start and is still in an ELR");
-                model.violate(Invariant::Fencing, message);
+                model.violate_of(Subject::broker(*id), Invariant::Fencing, message);
             }
         }
     }

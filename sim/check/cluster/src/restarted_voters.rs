@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_base::io::Effect;
 use trialog_coordinator::TraceEvent;
 use trialog_group::Groups;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::plain;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
@@ -106,7 +106,7 @@ impl Check for RestartedVoters {
                 waited / MILLISECOND,
                 plain(&Vec::from_iter(reached))
             );
-            model.violate(Invariant::Election, message);
+            model.violate_of(Subject::Quorum, Invariant::Election, message);
         }
     }
 

@@ -12,9 +12,9 @@ use trialog_base::work::{self, Job, JobResult, UnpackedBatch};
 use trialog_log::format::names::{
     DELETE_SUFFIX, LOG, STRAY_SUFFIX, TAIL_FILE_PREFIX, parse_stray_name,
 };
-use trialog_sim_base::Invariant;
 use trialog_sim_base::disk::Disk;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_env::{Actor, Env, Hook, Host, Signal, newest};
 use trialog_sim_machine::{Machine, node_id};
 use trialog_wire::ids::{DirId, Offset, PartitionIndex, Uuid};
@@ -52,7 +52,8 @@ impl<H: Host> Actor<H> for StrayDeletions {
                 "node {} deletes the batch that ends at offset {offset} from {stray}, although no replica has it intact",
                 node_id(machine)
             );
-            env.host.violate(Invariant::Lost, message);
+            env.host
+                .violate_of(Subject::Node(machine), Invariant::Lost, message);
         }
     }
 }

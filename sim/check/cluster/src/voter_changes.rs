@@ -3,7 +3,7 @@
 use trialog_base::io::Effect;
 use trialog_coordinator::TraceEvent;
 use trialog_group::Groups;
-use trialog_sim_base::Invariant;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::Machine;
 use trialog_sim_model::Model;
 use trialog_sim_model::observation::{Check, Step};
@@ -38,7 +38,8 @@ impl Check for VoterChanges {
 /// An error completes "node N …".
 fn report(machine: &Machine, checked: Result<(), String>, model: &mut Model) {
     if let Err(problem) = checked {
-        model.violate(
+        model.violate_of(
+            Subject::Quorum,
             Invariant::VoterSet,
             format!("node {} {problem}", machine.replica().id),
         );

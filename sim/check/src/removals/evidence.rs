@@ -5,8 +5,8 @@
 
 use trialog_log::{Extent, LogView};
 use trialog_quorum::SnapshotId;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::medium;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::node_id;
 use trialog_sim_model::Model;
 use trialog_sim_model::image::METADATA_LOG;
@@ -84,7 +84,7 @@ pub(super) fn check_metadata_start(
             node_id(step.machine),
             describe_offsets(&(0..end))
         );
-        model.violate(Invariant::Unsynced, message);
+        model.violate_of(Subject::Quorum, Invariant::Unsynced, message);
     }
 }
 

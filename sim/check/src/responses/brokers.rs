@@ -1,6 +1,6 @@
 //! Checks that a client always learns of a broker. librdkafka may never connect again otherwise.
 
-use trialog_sim_base::Invariant;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::traffic::response_body;
 use trialog_sim_model::{Model, NodeView};
 use trialog_wire::wire::{ApiKey, DescribeClusterRequest, ErrorCode, MetadataRequest, Parts};
@@ -36,6 +36,6 @@ pub(super) fn check_listed(
     if is_empty {
         let (node, api) = (node_view.machine + 1, request.api.name());
         let message = format!("the {api} response of node {node} lists no broker");
-        model.violate(Invariant::Protocol, message);
+        model.violate_of(Subject::Conn(request.conn), Invariant::Protocol, message);
     }
 }

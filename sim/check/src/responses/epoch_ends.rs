@@ -2,7 +2,7 @@
 //! reads accepts that result, because it cannot see the replica.
 
 use trialog_extension::message::UNKNOWN_EPOCH_END;
-use trialog_sim_base::Invariant;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::traffic::response_body;
 use trialog_sim_model::{Log, Model, NodeView};
 use trialog_wire::wire::{ApiKey, OffsetForLeaderEpochRequest, Parts};
@@ -32,7 +32,11 @@ pub(super) fn check_unknown(
                 let (node, name) = (node_view.machine + 1, &topic.topic);
                 let message =
                     format!("node {node} leads {name}-{index}, but reports no end of its epoch");
-                model.violate(Invariant::LeaderEpoch, message);
+                model.violate_of(
+                    Subject::log(format_args!("{name}-{index}")),
+                    Invariant::LeaderEpoch,
+                    message,
+                );
             }
         }
     }

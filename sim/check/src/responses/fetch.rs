@@ -7,9 +7,9 @@ mod memory;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::{Model, NodeView};
 use trialog_wire::ids::{ConnId, NodeId};
 use trialog_wire::wire::{ErrorCode, FetchRequest, FetchResponse, Parts, Str, batch};
@@ -242,7 +242,7 @@ impl Responses {
                     if !has_failed && partition.is_repeated_by(data) {
                         let name = node_view.name(log);
                         let message = format!("a fetch session repeats the unchanged {name}");
-                        model.violate(Invariant::Protocol, message);
+                        model.violate_of(Subject::log(name), Invariant::Protocol, message);
                     }
                     if let Some((follower, _)) = params.follower.filter(|_| !has_failed) {
                         let accepted = (NodeId(follower), partition.leader_epoch);
@@ -301,7 +301,13 @@ impl Responses {
                     );
                     let (bytes, max_bytes) = (records.len() as i64, i64::from(partition.max_bytes));
                     if bytes > max_bytes && bytes > first_batch(records) {
-                        self.report_oversized("one partition", bytes, max_bytes, model);
+                        self.report_oversized(
+                            request.conn,
+                            "one partition",
+                            bytes,
+                            max_bytes,
+                            model,
+                        );
                     }
                     totals.bytes += bytes;
                     totals.reserved += bytes.max(max_bytes);
@@ -314,7 +320,7 @@ impl Responses {
         if totals.bytes > max_bytes {
             let first = totals.records.iter().map(|records| first_batch(records));
             if totals.bytes - first.max().unwrap_or(0) > max_bytes {
-                self.report_oversized("a fetch", totals.bytes, max_bytes, model);
+                self.report_oversized(request.conn, "a fetch", totals.bytes, max_bytes, model);
             }
         }
         // A disk read reserves the partition's size limit, and may return less, or nothing if it fails.
@@ -383,8 +389,16 @@ impl Responses {
         self.sessions.insert(node_view.machine, sessions);
     }
 
-    fn report_oversized(&mut self, what: &str, bytes: i64, max_bytes: i64, model: &mut Model) {
-        model.violate(
+    fn report_oversized(
+        &mut self,
+        conn: ConnId,
+        what: &str,
+        bytes: i64,
+        max_bytes: i64,
+        model: &mut Model,
+    ) {
+        model.violate_of(
+            Subject::Conn(conn),
             Invariant::Oversized,
             format!("{what} returned {bytes} bytes in several batches, above the requested maximum of {max_bytes}"),
         );

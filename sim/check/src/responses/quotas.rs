@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use trialog_metadata::Image;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::ledger::Obligation;
 use trialog_wire::ids::ConnId;
@@ -61,7 +61,7 @@ impl Responses {
                 "connection {} is throttled, although no quota was ever set",
                 conn.0
             );
-            model.violate(Invariant::Late, message);
+            model.violate_of(Subject::Conn(conn), Invariant::Late, message);
         }
         let end = model.now + (delay + delay / 10).as_nanos() as u64;
         let pause = self.quotas.pauses.entry(conn).or_default();

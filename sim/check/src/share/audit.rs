@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
-use trialog_sim_base::Invariant;
 use trialog_sim_base::records::uncompressed;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_wire::wire::fetch_response::PartitionData;
 use trialog_wire::wire::{Str, batch};
 
@@ -214,7 +214,11 @@ impl Checker {
                 let message = format!(
                     "{id} has passed offset {offset} of {topic}-{index}, which was neither accepted nor rejected, and has attempts left"
                 );
-                self.model.violate(Invariant::ShareDelivery, message);
+                self.model.violate_of(
+                    Subject::GroupId(id.to_string()),
+                    Invariant::ShareDelivery,
+                    message,
+                );
             }
             if group.rules.read_committed
                 && let Some((offset, record)) = log.first_missing(partition)
@@ -227,7 +231,11 @@ impl Checker {
                 let message = format!(
                     "{id} reads committed records, but has received the {kind} offset {offset} of {topic}-{index}"
                 );
-                self.model.violate(Invariant::ShareDelivery, message);
+                self.model.violate_of(
+                    Subject::GroupId(id.to_string()),
+                    Invariant::ShareDelivery,
+                    message,
+                );
             }
         }
     }

@@ -18,8 +18,8 @@ use trialog_group::Groups;
 use trialog_metadata::Resource;
 use trialog_share::ShareKey;
 use trialog_share::state::State;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, Step};
@@ -133,7 +133,8 @@ impl Check for Shares {
                 && let Some(group) = self.groups.get_mut(&exchange.group)
                 && let Err(why) = group.on_response(step, *conn, &exchange, parts, model)
             {
-                model.violate(
+                model.violate_of(
+                    Subject::GroupId(exchange.group.to_string()),
                     Invariant::ShareDelivery,
                     format!(
                         "node {}, member {} of {}: {why}",
@@ -168,7 +169,11 @@ impl Shares {
             "{} has no state for a partition that it has assigned",
             key.group
         );
-        model.violate(Invariant::ShareDelivery, message);
+        model.violate_of(
+            Subject::GroupId(key.group.to_string()),
+            Invariant::ShareDelivery,
+            message,
+        );
     }
 
     fn on_request(&mut self, step: &Step<'_>, conn: ConnId, frame: &Bytes) -> Option<()> {

@@ -174,7 +174,7 @@ impl Workload for Quotas {
                 Tag::Describe => "describe",
             };
             let message = format!("a valid request to {verb} quotas returned {error}");
-            cx.checker.violate(Invariant::Protocol, message);
+            cx.violate(Invariant::Protocol, message);
         }
     }
 }

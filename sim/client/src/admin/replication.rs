@@ -158,7 +158,7 @@ impl Workload for Replication {
             let (error, reason) = (failed.error_code, plain(&failed.error_message));
             let message =
                 format!("a valid change of throttles or cordons returned {error}: {reason}");
-            cx.checker.violate(Invariant::Protocol, message);
+            cx.violate(Invariant::Protocol, message);
         }
     }
 }

@@ -85,7 +85,7 @@ impl Consumer {
             topic.partitions.into_iter().next()
         });
         let Some(result) = result else {
-            cx.checker.violate(
+            cx.violate(
                 Invariant::Protocol,
                 format!("the OffsetForLeaderEpoch response omits {tp}"),
             );
@@ -175,7 +175,7 @@ impl Consumer {
                     }
                     OffsetQuery::Tiered(which) => {
                         if !(-1..copied_end).contains(&result.offset) {
-                            cx.checker.violate(
+                            cx.violate(
                                 Invariant::Protocol,
                                 format!(
                                     "{which} of {tp} is {}, but only {copied_end} offsets are tiered",
@@ -199,7 +199,7 @@ impl Consumer {
 
     fn on_error(&mut self, cx: &mut Cx<'_>, tp: TopicPartition, error: ErrorCode) {
         if !error.is_retriable() && error != ErrorCode::UNKNOWN_TOPIC_ID {
-            cx.checker.violate(
+            cx.violate(
                 Invariant::Protocol,
                 format!("a request of {} for {tp} returned {error}", self.name()),
             );
@@ -303,7 +303,7 @@ impl Consumer {
                 && !cx.checker.replicas().is_corrupt(*tp)
         });
         if let Some((tp, from, bounds)) = overdue {
-            cx.checker.violate(
+            cx.violate(
                 Invariant::Progress,
                 format!(
                     "{} fetched {tp} from {from} and got nothing from any partition, but everything below {} was committed",
@@ -371,7 +371,7 @@ impl Consumer {
         let records = match records::read(&block, from) {
             Ok(records) => records,
             Err(why) => {
-                cx.checker.violate(
+                cx.violate(
                     Invariant::Altered,
                     format!("{name} fetched {tp} from {from}: {why}"),
                 );

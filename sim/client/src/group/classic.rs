@@ -115,7 +115,7 @@ impl GroupConsumer {
         self.strategy = Strategy::named(name);
         if self.strategy.is_none() {
             let message = format!("{} was given the unknown assignor {name:?}", self.name());
-            return cx.checker.violate(Invariant::Protocol, message);
+            return cx.violate(Invariant::Protocol, message);
         }
         // The checker does not take JoinGroup as proof of membership: a classic group writes nothing before SyncGroup, and a consumer group
         // admits a member that it had removed.
@@ -189,7 +189,7 @@ impl GroupConsumer {
         }
         let Some(assignment) = assignor::decoded(&response.assignment) else {
             let message = format!("{} cannot decode its assignment", self.name());
-            return cx.checker.violate(Invariant::Protocol, message);
+            return cx.violate(Invariant::Protocol, message);
         };
         // A SyncGroup that only repeats the assignment after the coordinator has loaded does not renew the session. Neither does one that
         // arrives after the leader's: the session timeout runs from the start of the generation.

@@ -580,7 +580,7 @@ impl GroupConsumer {
                     }
                     Err(why) => {
                         let message = format!("{} fetched {tp} from {from}: {why}", self.name());
-                        cx.checker.violate(Invariant::Altered, message);
+                        cx.violate(Invariant::Altered, message);
                     }
                 }
             }

@@ -500,7 +500,7 @@ impl GroupConsumer {
             }
             error => {
                 let message = format!("{} received the unexpected error {error}", self.name());
-                cx.checker.violate(Invariant::Protocol, message);
+                cx.violate(Invariant::Protocol, message);
             }
         }
     }

@@ -195,7 +195,7 @@ impl Fleet {
                 _ => Invariant::Protocol,
             };
             let message = format!("{} was in order, but got {error}", self.describe(batch));
-            cx.checker.violate(invariant, message);
+            cx.violate(invariant, message);
         }
         Some(())
     }
@@ -208,7 +208,7 @@ impl Fleet {
                 "{} was acknowledged at offset {first}, but its retry at offset {offset}",
                 self.describe(batch)
             );
-            cx.checker.violate(Invariant::Duplicate, message);
+            cx.violate(Invariant::Duplicate, message);
         }
         let offset = Some(offset);
         self.producers[batch.producer].last_acknowledged = Some(Batch { offset, ..batch });

@@ -104,7 +104,7 @@ pub(super) fn fetched(cx: &mut Cx<'_>, stream: Stream, from: i64, frame: Bytes) 
         // A broker that has lost the leadership may lack the offset (KIP-392).
         if !is_retriable(error) && (error != ErrorCode::OFFSET_OUT_OF_RANGE || cx.nodes == 1) {
             let message = format!("a fetch of {stream} from offset {from} failed with {error}");
-            cx.checker.violate(Invariant::Protocol, message);
+            cx.violate(Invariant::Protocol, message);
         }
         return None;
     }

@@ -386,7 +386,7 @@ impl Writer {
             _ if step.is_transactional() && (is_fenced || lacks_state) => self.abort(),
             _ => {
                 let message = format!("{} got {error} for {step}", self.name());
-                cx.checker.violate(Invariant::Protocol, message);
+                cx.violate(Invariant::Protocol, message);
             }
         }
         false
@@ -453,7 +453,7 @@ impl Writer {
                     let (name, state) = (self.name(), &state.transaction_state);
                     let message =
                         format!("{name} has an open transaction, but its state is {state}");
-                    cx.checker.violate(Invariant::Protocol, message);
+                    cx.violate(Invariant::Protocol, message);
                 }
                 Some(ErrorCode::NONE)
             }

@@ -47,7 +47,7 @@ impl Producer {
                 for (tp, serial) in batches {
                     match results.remove(&tp) {
                         Some(partition) => self.complete_batch(cx, tp, serial, &partition),
-                        None => cx.checker.violate(
+                        None => cx.violate(
                             Invariant::Protocol,
                             format!("the Produce response omits {tp}"),
                         ),
@@ -177,7 +177,7 @@ impl Producer {
         let is_rejected = error == ErrorCode::MESSAGE_TOO_LARGE;
         let is_accepted = error == ErrorCode::NONE;
         if (is_rejected && size <= limit) || (is_accepted && size > limit) {
-            cx.checker.violate(
+            cx.violate(
                 Invariant::Protocol,
                 format!(
                     "a batch of {size} bytes for {tp}, whose limit is {limit}, returned {error}"

@@ -290,7 +290,7 @@ impl Owner {
                             .compare_dead_letters(&queue.group(), &self.logs, &self.letters)
                     {
                         (self.letter_reads >= LETTER_READS)
-                            .then(|| cx.checker.violate(Invariant::DeadLetter, message))?;
+                            .then(|| cx.violate(Invariant::DeadLetter, message))?;
                     }
                     self.stage = Stage::Done;
                 }

@@ -134,7 +134,7 @@ impl Resetter {
     fn next_step(&mut self, cx: &mut Cx<'_>, common: &Common, reply: &Reply) -> Option<Step> {
         let (group, start) = (self.group(common), self.start);
         let violate = |cx: &mut Cx<'_>, found: String| {
-            cx.checker.violate(
+            cx.violate(
                 Invariant::ShareDelivery,
                 format!("{group} was reset to offset {start}, but {found}"),
             )
@@ -242,7 +242,7 @@ fn check_error(cx: &mut Cx<'_>, group: &Str, error: ErrorCode) -> Option<()> {
         ErrorCode::NON_EMPTY_GROUP | ErrorCode::INVALID_GROUP_ID
     ) {
         let message = format!("a valid request for {group}, which never had a member, got {error}");
-        cx.checker.violate(Invariant::ShareDelivery, message);
+        cx.violate(Invariant::ShareDelivery, message);
     }
     ok(error)
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use trialog_share::state::messages::StateRequest;
 use trialog_share::state::ranges::StateRange;
 use trialog_share::state::{NO_START, Operation, Outcome, State};
-use trialog_sim_base::Invariant;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_wire::wire::{self, ErrorCode, Str};
@@ -215,7 +215,11 @@ impl StateFuzzer {
                 "the share coordinator of {group} returned {found} for {}, but the model gives {expected}",
                 describe_operation(&operation)
             );
-            model.violate(Invariant::ShareState, message);
+            model.violate_of(
+                Subject::GroupId(group.to_owned()),
+                Invariant::ShareState,
+                message,
+            );
         }
         Some(())
     }

@@ -1,10 +1,10 @@
 //! The rules that relate the sends of producers to the offsets of partitions.
 
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, is_days_ahead};
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::records::RecordId;
+use trialog_sim_base::{Invariant, Subject};
 
 use super::exemptions::Exemption;
 use super::producers::{Send, SendState};
@@ -42,7 +42,8 @@ impl Model {
     pub fn producer_id(&mut self, id: i64) {
         self.operations += 1;
         if !self.producers.insert_id(id) {
-            self.violate(
+            self.violate_of(
+                Subject::Quorum,
                 Invariant::Replay,
                 format!("the producer id {id} was allocated twice"),
             );

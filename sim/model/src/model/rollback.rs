@@ -164,11 +164,11 @@ impl Model {
             .is_some_and(|at| since <= at)
     }
 
-    pub(super) fn is_explained_by_rollback(&self, subject: Subject, invariant: Invariant) -> bool {
+    pub(super) fn is_explained_by_rollback(&self, subject: &Subject, invariant: Invariant) -> bool {
         use Invariant::*;
         match (subject, invariant) {
             (
-                Subject::Partition(tp, Some([_, last])),
+                &Subject::Partition(tp, Some([_, last])),
                 HighWatermarkRegressed | LeaderEpoch | Compaction,
             ) => self.partitions.is_void(tp, last),
             _ => false,

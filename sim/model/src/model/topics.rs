@@ -413,16 +413,17 @@ impl Topics {
         self.names.add_topic(topic, name);
     }
 
-    /// The partition whose directory is named `dir`, with `offset`. [`Subject::Node`] if no simulated client has created its topic.
+    /// The partition whose directory is named `dir`, with `offset`. [`Subject::Log`] if no simulated client has created its topic.
     pub fn subject_of_dir(&self, dir: &str, offset: Option<i64>) -> Subject {
         let tp = dir.rsplit_once('-').and_then(|(name, index)| {
             let topic = self.named(name)?;
             let index = index.parse().ok()?;
             Some(TopicPartition { topic, index })
         });
-        tp.map_or(Subject::Node, |tp| {
-            Subject::Partition(tp, offset.map(|offset| [offset; 2]))
-        })
+        match tp {
+            Some(tp) => Subject::Partition(tp, offset.map(|offset| [offset; 2])),
+            None => Subject::Log(dir.to_owned(), offset),
+        }
     }
 
     /// Whether retention may delete records of this partition.

@@ -37,11 +37,6 @@ impl Model {
         self.findings.suspicion.as_ref()
     }
 
-    /// Records a violation that concerns the node, or the client that reports it.
-    pub fn violate(&mut self, rule: impl Into<Rule>, message: String) {
-        self.violate_of(Subject::Node, rule, message);
-    }
-
     /// Records a violation that concerns `subject`. The run may go on after a suspicion, so its
     /// checker must keep its state up to date.
     pub fn violate_of(
@@ -51,22 +46,13 @@ impl Model {
         message: String,
     ) {
         let (subject, rule) = (subject.into(), rule.into());
-        if self.is_explained_by_rollback(subject, rule.invariant) {
+        if self.is_explained_by_rollback(&subject, rule.invariant) {
             self.exempt(Exemption::Rollback);
         } else if self.clocks.has_leapt() && is_timed(rule) {
             self.exempt(Exemption::EarlyTimeouts);
         } else {
             let violation = Violation::new(rule, self.now, subject, message);
             self.findings.record(violation);
-        }
-    }
-
-    /// Sets the subject of the violation that was just recorded, unless it already has a specific one.
-    pub fn set_subject(&mut self, subject: Subject) {
-        if let Some(violation) = &mut self.findings.violation
-            && violation.subject == Subject::Node
-        {
-            violation.subject = subject;
         }
     }
 

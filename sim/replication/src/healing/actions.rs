@@ -3,11 +3,11 @@
 use trialog_base::config::broker_key;
 use trialog_extension::balance::Move;
 use trialog_metadata::Resource;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::text::plain;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::{machine_of, node_id};
 use trialog_sim_model::moves::{FOLLOWER, LEADER};
 
@@ -157,7 +157,10 @@ impl World {
                     plain(&before),
                     plain(&after)
                 );
-                self.env.host.model.violate(Invariant::SelfHealing, message);
+                self.env
+                    .host
+                    .model
+                    .violate_of(Subject::World, Invariant::SelfHealing, message);
                 return None;
             }
         }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use trialog_base::io::{CloseReason, Effect, Input};
 use trialog_core::node::MemoryUse;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Subsystem;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_client::api_probe::{Probe, TAG, Target};
 use trialog_sim_env::{Actor, Hook, Signal, Stage};
 use trialog_wire::ids::{ConnId, ListenerId};
@@ -62,9 +62,11 @@ impl Actor<Simulation> for ApiProbes {
         if let (Effect::Send { parts, .. }, Some(probe)) = (effect, &connection.probe)
             && let Err(why) = probe.check_response(&parts.to_bytes().slice(size_of::<u32>()..))
         {
-            env.host
-                .checker
-                .violate(Invariant::Protocol, failure(machine, probe, &why));
+            env.host.checker.violate_of(
+                Subject::Node(machine),
+                Invariant::Protocol,
+                failure(machine, probe, &why),
+            );
         }
     }
 }
@@ -169,9 +171,11 @@ impl ApiProbes {
         }
         let probe = connection.probe.as_ref()?;
         if let Err(why) = probe.check_effect(node) {
-            env.host
-                .checker
-                .violate(Invariant::Protocol, failure(machine, probe, &why));
+            env.host.checker.violate_of(
+                Subject::Node(machine),
+                Invariant::Protocol,
+                failure(machine, probe, &why),
+            );
         }
         Some(())
     }

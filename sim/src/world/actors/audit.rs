@@ -1,12 +1,12 @@
 //! The periodic audit: compares the history with the disks, and each node's state with the replay of its logs.
 
 use trialog_base::config::broker_key;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::derived;
 use trialog_sim_base::ids::TopicPartition;
 use trialog_sim_base::names::topic_name;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_check::offsets_log;
 use trialog_sim_env::{Actor, Hook, Signal, Stage, newest};
 use trialog_sim_model::observation::Checks;
@@ -59,7 +59,9 @@ pub fn audit(env: &mut Env) {
 fn audit_machine(env: &mut Env, machine: MachineId) {
     if let Some(path) = env.machines[machine].disk.unknown_path() {
         let message = format!("the table of damage has no row for {path}");
-        env.host.checker.violate(Invariant::Boundary, message);
+        env.host
+            .checker
+            .violate_of(Subject::Node(machine), Invariant::Boundary, message);
     }
     audit_disk(env, machine);
     audit_derived(env, machine, false);

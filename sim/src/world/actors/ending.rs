@@ -244,7 +244,9 @@ fn report_lost_state(env: &mut Env) {
         .map(Client::name);
     if let Some(name) = lost {
         let message = format!("a coordinator has lost the acknowledged state of {name}");
-        env.host.checker.violate(Invariant::PermittedLoss, message);
+        env.host
+            .checker
+            .violate_of(Subject::World, Invariant::PermittedLoss, message);
     }
 }
 
@@ -267,7 +269,7 @@ fn report_unfinished(env: &mut Env, overdue: Overdue) {
     let subject = match (late, under_replicated(env).filter(|_| down.is_none())) {
         (Some((client, _)), _) => Subject::Client(client),
         (None, Some(dir)) => env.host.checker.topics.subject_of_dir(&dir, None),
-        (None, None) => Subject::Node,
+        (None, None) => down.map_or(Subject::World, Subject::Node),
     };
     let message = format!(
         "without faults, {} has not finished: {overdue}{}",

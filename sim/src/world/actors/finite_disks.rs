@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use trialog_base::io::Input;
 use trialog_log::StrayKind;
 use trialog_log::format::names::DELETE_SUFFIX;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::disk::{Space, Usage};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_env::{Actor, Hook, Signal};
 use trialog_sim_machine::node_id;
 use trialog_wire::ids::NodeId;
@@ -88,7 +88,11 @@ impl Actor<Simulation> for FiniteDisks {
             }
             (Signal::Stepped, _) => {
                 if let Some(message) = rejected_writes(env, machine) {
-                    env.host.checker.violate(Invariant::DiskSpace, message);
+                    env.host.checker.violate_of(
+                        Subject::Node(machine),
+                        Invariant::DiskSpace,
+                        message,
+                    );
                 }
             }
             _ => {}
@@ -185,7 +189,9 @@ impl FiniteDisks {
                 let message = format!(
                     "node {node} keeps {folder}, which is neither a replica nor a stray that it reports"
                 );
-                env.host.checker.violate(Invariant::DiskSpace, message);
+                env.host
+                    .checker
+                    .violate_of(Subject::Node(machine), Invariant::DiskSpace, message);
             }
         }
     }

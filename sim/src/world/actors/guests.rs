@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use trialog_base::io::{CloseReason, Effect, Input};
-use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::users::WORKLOAD_USER;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_check::authorization::{Condition, User};
 use trialog_sim_client::api_probe;
 use trialog_sim_client::guest::{self, Call, Cursor, Route, TOPIC, USERS};
@@ -282,7 +282,8 @@ impl Guests {
             )
         {
             let (node, Call { api, condition, .. }) = (pending.machine + 1, &pending.call);
-            env.host.checker.violate(
+            env.host.checker.violate_of(
+                Subject::Node(pending.machine),
                 Invariant::Authorization,
                 format!("node {node} {why}: {api:?} that needs {condition}"),
             );

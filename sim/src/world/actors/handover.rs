@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use trialog_base::config::broker_key;
 use trialog_core::mark::Mark;
 use trialog_core::node::Node;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_env::{Actor, Hook, Signal};
 
 use crate::world::host::{Env, Simulation};
@@ -63,9 +63,11 @@ impl Handovers {
             })?
         });
         if let Some(message) = problem {
-            env.host
-                .checker
-                .violate(Invariant::Progress.suspected(), message);
+            env.host.checker.violate_of(
+                Subject::Node(machine),
+                Invariant::Progress.suspected(),
+                message,
+            );
         }
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use trialog_base::io::{CloseReason, Effect, Input};
-use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_client::api_probe;
 use trialog_sim_env::{Actor, Hook, Signal, Stage};
 use trialog_sim_machine::node_id;
@@ -134,5 +134,7 @@ fn violate(env: &mut Env, machine: MachineId, what: &str) {
         "node {} {what} to an invalid InitProducerId after its start",
         node_id(machine)
     );
-    env.host.checker.violate(Invariant::Protocol, message);
+    env.host
+        .checker
+        .violate_of(Subject::Node(machine), Invariant::Protocol, message);
 }

@@ -217,7 +217,7 @@ impl Liveness {
             hanging.filter(|_| unmet.is_none() && can_end_transactions(env, &state.victims));
         let awaits_transaction = hanging.is_some();
         let hanging =
-            hanging.map(|transaction| (Subject::Node, format!("{transaction} has not ended")));
+            hanging.map(|transaction| (Subject::World, format!("{transaction} has not ended")));
         let Some((subject, unmet)) = unmet.or(hanging) else {
             return self.goal_reached(env, state);
         };
@@ -287,7 +287,9 @@ fn waits_for_machine(env: &mut Env, state: &mut PhaseState) -> bool {
     if state.held_time > HELD_TIME_MAX {
         let (node, seconds) = (machine + 1, HELD_TIME_MAX / SECOND);
         let message = format!("node {node} is not running after {seconds} s without faults");
-        env.host.checker.violate(Invariant::Progress, message);
+        env.host
+            .checker
+            .violate_of(Subject::Node(machine), Invariant::Progress, message);
     }
     true
 }

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use trialog_base::io::{CloseReason, Effect, Input};
 use trialog_metadata::Resource;
 use trialog_sasl::{Client, Outcome, Secret, Step, jaas};
-use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Subsystem;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::users::{NODE_USER, OTHER_USER, PASSWORD};
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_client::api_probe;
 use trialog_sim_env::plan::sasl::Sasl;
 use trialog_sim_env::{Actor, Hook, Signal, Stage};
@@ -168,7 +168,9 @@ impl LoginProbes {
         }
         let next = probe.advance(sasl, env.now).unwrap_or_else(|why| {
             let message = format!("node {} {why} a client that {}", machine + 1, probe.case);
-            env.host.checker.violate(Invariant::Authentication, message);
+            env.host
+                .checker
+                .violate_of(Subject::Node(machine), Invariant::Authentication, message);
             Next::Leave
         });
         let input = match next {
@@ -270,7 +272,9 @@ impl LoginProbes {
             && !is_login(ApiKey::SaslAuthenticate)
         {
             let message = format!("node {} sent a request in an expired session", machine + 1);
-            env.host.checker.violate(Invariant::Authentication, message);
+            env.host
+                .checker
+                .violate_of(Subject::Node(machine), Invariant::Authentication, message);
         }
     }
 }

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use trialog_base::io::{CloseReason, Effect, Input};
-use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_client::{api_probe, voters};
 use trialog_sim_env::{Actor, Hook, Signal};
 use trialog_sim_machine::voter_set::{Replica, VoterSet};
@@ -214,7 +214,9 @@ impl Operator {
                 "node {} responded to {change} with {problem}",
                 attempt.machine + 1
             );
-            env.host.checker.violate(Invariant::VoterSet, message);
+            env.host
+                .checker
+                .violate_of(Subject::Quorum, Invariant::VoterSet, message);
         }
     }
 
@@ -258,7 +260,9 @@ impl Operator {
             let message = format!(
                 "{what} has not completed without faults, and the committed voters are {voters}: {overdue}"
             );
-            env.host.checker.violate(Invariant::Progress, message);
+            env.host
+                .checker
+                .violate_of(Subject::Quorum, Invariant::Progress, message);
         }
         true
     }

@@ -12,11 +12,11 @@ use trialog_base::event::Event as NodeEvent;
 use trialog_base::io::Effect;
 use trialog_base::object::{ObjectOp, ObjectRequest};
 use trialog_remote::Mark;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_base::objects::{Location, ObjectStore, creates_object};
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_check::tiered::TieredModel;
 use trialog_sim_env::store::{Caller, InFlight, Requests};
 use trialog_sim_env::{Actor, Hook, Signal, Stage};
@@ -176,7 +176,7 @@ impl Tiering {
         if let Err(message) = self.model.audit_starts(&node_view, &env.host.checker) {
             env.host
                 .checker
-                .violate(Invariant::Tiered.suspected(), message);
+                .violate_of(Subject::World, Invariant::Tiered.suspected(), message);
         }
         Ok(())
     }
@@ -185,7 +185,9 @@ impl Tiering {
         if self.is_checked
             && let Err(message) = checked
         {
-            env.host.checker.violate(Invariant::Tiered, message);
+            env.host
+                .checker
+                .violate_of(Subject::World, Invariant::Tiered, message);
         }
     }
 

@@ -6,8 +6,8 @@ use trialog_base::config::broker_key;
 use trialog_core::node::Node;
 use trialog_metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, Topic};
 use trialog_partition::Partition;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_client::probe::PartitionId;
 use trialog_sim_env::newest;
 use trialog_sim_machine::machine_of;
@@ -97,6 +97,8 @@ pub fn audit_marked_producers(env: &mut Env) {
         let message = format!(
             "the leader of {stream} has expired producer {producer_id}, although its marker at offset {offset} is recent"
         );
-        env.host.checker.violate(Invariant::Fencing, message);
+        env.host
+            .checker
+            .violate_of(Subject::record(stream, offset), Invariant::Fencing, message);
     }
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
 
-use trialog_sim_base::Subject;
 use trialog_sim_base::choice::{Choices, Subsystem};
 use trialog_sim_base::clock::{EPOCH_MS, MILLISECOND};
 use trialog_sim_base::net::{ClientId, MachineId, Outcome, ToClient};
@@ -208,14 +207,10 @@ fn step(env: &mut Env, client: ClientId, event: Option<(Line, ToClient)>) {
         None => MILLISECOND / 5,
         Some(_) => 0,
     };
-    let innocent = env.host.checker.violation().is_none();
     let ((), acts) = with(env, client, |client, cx| {
         cx.line = line.unwrap_or(cx.line);
         client.on_event(cx, event);
     });
-    if innocent {
-        env.host.checker.set_subject(Subject::Client(client));
-    }
     if env.host.clients[client].is::<GroupConsumer>() {
         env.emit_io(None, |env| {
             format!(

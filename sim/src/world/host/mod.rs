@@ -12,7 +12,7 @@ use trialog_coordinator::TraceEvent;
 use trialog_group::Groups;
 use trialog_metadata::Image;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role, is_probe};
-use trialog_sim_base::{Invariant, Rule};
+use trialog_sim_base::{Invariant, Rule, Subject};
 use trialog_sim_check::{Checker, healing};
 use trialog_sim_env::{Host, Speed};
 use trialog_sim_machine::Machine;
@@ -63,8 +63,8 @@ impl Simulation {
 impl Host for Simulation {
     type Plan = Plan;
 
-    fn violate(&mut self, rule: impl Into<Rule>, message: String) {
-        self.checker.violate(rule, message);
+    fn violate_of(&mut self, subject: Subject, rule: impl Into<Rule>, message: String) {
+        self.checker.violate_of(subject, rule, message);
     }
 
     fn on_client_event(env: &mut Env, client: ClientId, conn: ConnId, event: ToClient) {
@@ -198,6 +198,10 @@ fn check_no_clone(image: &Image, checker: &mut Checker) {
             "a clone replaced broker {} while its session was alive",
             broker.broker_id
         );
-        checker.violate(Invariant::Fencing, message);
+        checker.violate_of(
+            Subject::broker(broker.broker_id),
+            Invariant::Fencing,
+            message,
+        );
     }
 }

@@ -30,7 +30,7 @@ pub fn take_trace(env: &mut Env) -> Trace {
     let client = violation.and_then(|violation| match violation.subject {
         Subject::Client(client) => Some(client),
         Subject::Conn(conn) => env.host.clients.owner_of(conn),
-        Subject::Node | Subject::Topic(_) | Subject::Partition(..) | Subject::Group(..) => None,
+        _ => None,
     });
     Trace::new(events, violation, client.map(|client| label(env, client)))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use trialog_sim_base::Violation;
 
 use super::Selection;
-use crate::clues::{Clues, numbers_after};
+use crate::clues::numbers_after;
 use crate::decision::Decision;
 use crate::digest::Relevance;
 use crate::event::{Event, Kind, METADATA_LOG, topic_of};
@@ -14,11 +14,12 @@ use crate::suspects::Suspects;
 
 impl Selection<'_> {
     /// Selects the decisions that have most in common with the violation, however old they are.
-    pub(super) fn suspects(&mut self, clues: &Clues) -> Suspects {
-        let focus = self.focus;
+    pub(super) fn suspects(&mut self) -> Suspects {
+        let (focus, clues) = (self.focus, self.clues);
         let is_related = |index, event: &Event| {
             let broker = event.decision().and_then(|decision| decision.broker);
             broker.is_some_and(|id| clues.nodes.contains(&id.into()))
+                || (event.decision()).is_some_and(|decision| clues.names(decision, "connection"))
                 || (index >= focus.created
                     && (concerns_subject(focus, event) || focus.is_in_log(event)))
         };
@@ -27,11 +28,11 @@ impl Selection<'_> {
         suspects
     }
 
-    pub(super) fn decisions(&mut self, violation: &Violation, clues: &Clues) {
-        let focus = self.focus;
+    pub(super) fn decisions(&mut self, violation: &Violation) {
+        let (focus, clues) = (self.focus, self.clues);
         let in_log = |event: &Event| focus.is_in_log(event);
         self.last_decisions(32, &|event, _| concerns_subject(focus, event));
-        self.last_decisions(4, &|_, decision| clues.names(decision, "connection"));
+        self.last_decisions(8, &|_, decision| clues.names(decision, "connection"));
         if focus.group.is_some() {
             self.last_decisions(8, &|event, _| in_log(event));
             return;
@@ -64,6 +65,7 @@ impl Selection<'_> {
         let (mut first, mut repeated) = (Vec::new(), Vec::new());
         for (index, event) in self.events.iter().enumerate().skip(self.from).rev() {
             if let Kind::Decision(decision) = &event.kind
+                && !self.clues.is_background(decision)
                 && matches(event, decision)
                 && of_nodes.insert((
                     event.node,

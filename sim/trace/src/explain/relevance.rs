@@ -3,6 +3,7 @@
 use trialog_sim_base::text::printable;
 
 use super::Failure;
+use super::outline::is_outage;
 use crate::digest::{Entry, Relevance, kind_of};
 use crate::event::{Event, Kind, Rank};
 use crate::text::seconds;
@@ -17,7 +18,7 @@ impl Failure {
             entries.extend(self.waits_before(event).map(Entry::essential));
             entries.push(match &event.kind {
                 Kind::Decision(decision) if is_selected || self.focus.includes(event) => {
-                    let mut rating = self.suspects.rate(index, decision, &self.clues);
+                    let mut rating = self.suspects.rate(index, event, decision, &self.clues);
                     if is_selected {
                         rating.relevance = self.relevance(index, event);
                         decision.entry(event, rating, self.line(event))
@@ -29,6 +30,7 @@ impl Failure {
                 _ if is_selected => Entry {
                     relevance: self.relevance(index, event),
                     count: 1,
+                    is_of_other_node: false,
                     actor: format!("{} {:?}", event.actor(), event.partition),
                     kind: kind_of(&event.description()),
                     text: self.line(event),
@@ -59,7 +61,11 @@ impl Failure {
             // It concerns a deleted topic of the same name.
             _ if index < focus.created && focus.is_in_log(event) => Relevance::Context,
             Kind::Decision(decision) => {
-                match self.suspects.rate(index, decision, &self.clues).relevance {
+                match self
+                    .suspects
+                    .rate(index, event, decision, &self.clues)
+                    .relevance
+                {
                     // A group shares its log with others.
                     Relevance::Decision if focus.group.is_some() && event.group.is_none() => {
                         Relevance::Context
@@ -77,12 +83,14 @@ impl Failure {
             | Kind::File { .. } => Relevance::History,
             Kind::Replica(change) => match &change.before {
                 Some(before) if change.now.end < before.end => Relevance::History,
+                _ if self.outline.shown.contains(&index) => Relevance::Folded,
                 _ if event.rank() == Rank::Change => Relevance::Change,
                 _ => Relevance::Context,
             },
             Kind::Partition(change) => match &change.before {
                 Some(before) if change.now.unclean_leader(before).is_some() => Relevance::History,
-                _ => Relevance::Change,
+                _ if self.outline.shown.contains(&index) => Relevance::Folded,
+                _ => Relevance::Context,
             },
             Kind::PartitionDeleted
             | Kind::Voters { .. }
@@ -90,7 +98,13 @@ impl Failure {
             | Kind::Settings { .. }
             | Kind::Coordinator { .. }
             | Kind::Log { .. } => Relevance::Change,
-            Kind::Fault(_) | Kind::Phase(_) => Relevance::Fault,
+            // The steps repeat an outage, because their order around it matters.
+            Kind::Fault(_) if is_outage(event) && self.outline.relevant.contains(&index) => {
+                Relevance::Fault
+            }
+            Kind::Fault(_) if is_outage(event) && !focus.has_log => Relevance::Context,
+            Kind::Fault(_) => Relevance::Folded,
+            Kind::Phase(_) => Relevance::Fault,
             Kind::Message(message) => {
                 let has_offset = message.body.offsets.is_some_and(|[first, last]| {
                     let mut offsets = self.clues.offsets.iter();
@@ -98,7 +112,8 @@ impl Failure {
                 });
                 let is_of_client = focus.client.is_some() && event.client == focus.client;
                 let is_of_group = focus.group.is_some() && event.group == focus.group;
-                if has_offset || is_of_client || is_of_group {
+                let is_of_topic = focus.topic.is_some() && event.topic == focus.topic;
+                if has_offset || is_of_client || is_of_group || is_of_topic {
                     Relevance::Named
                 } else {
                     Relevance::Context

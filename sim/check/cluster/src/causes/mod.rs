@@ -150,16 +150,16 @@ impl Check for Causes {
             probe_requests: &self.probe_requests,
         };
         for unexplained in process.on_step(cx, effects) {
-            report(unexplained, model);
+            report(step.machine, unexplained, model);
         }
     }
 }
 
 /// Every violation of this checker passes here.
-fn report(unexplained: Unexplained, model: &mut Model) {
+fn report(machine: MachineId, unexplained: Unexplained, model: &mut Model) {
     let subject = match unexplained.partition {
         Some(name) => model.topics.subject_of_dir(&name, None),
-        None => Subject::Node,
+        None => Subject::Node(machine),
     };
     model.violate_of(subject, Invariant::Unexplained, unexplained.message);
 }

@@ -423,7 +423,7 @@ impl Alarm {
                 model.topics.subject_of_dir(&name, None),
                 format!("{name}: {}", self.message),
             ),
-            None => (Subject::Node, self.message),
+            None => (Subject::World, self.message),
         };
         model.violate_of(subject, self.rule, message);
     }

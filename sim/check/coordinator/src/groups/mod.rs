@@ -204,8 +204,9 @@ impl Coordinators {
             }
             let affected = group
                 .as_deref()
-                .and_then(|name| model.names().group_number(name))
-                .map_or(Subject::Node, |group| Subject::Group(group, None));
+                .map_or(Subject::Node(step.machine), |name| {
+                    model.names().group_subject(name)
+                });
             let subject = group.map_or("group coordinator".to_owned(), |name| {
                 format!("coordinator of {name:?}")
             });

@@ -22,8 +22,8 @@ use trialog_core::node::Node;
 use trialog_group::Groups;
 use trialog_metadata::{Image, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_partition::Partition;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role, is_probe};
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::{Machine, node_id};
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, NodeAudit, Step};
@@ -196,7 +196,7 @@ fn check_replica(
     match log.check(open, rule) {
         Some(Difference::Wrong(wrong)) => {
             let message = format!("{}: node {} {wrong}", open.name(), node_id(machine));
-            model.violate(invariant, message);
+            model.violate_of(Subject::log(open.name()), invariant, message);
         }
         Some(Difference::Exempt(exemption)) => model.exempt(exemption),
         None => {}
@@ -235,7 +235,11 @@ impl TransactionModel {
                 "{}-{}: a client received the last stable offset {stable}, but the transaction of producer {} at offset {} is open",
                 partition.0, partition.1, span.producer_id, span.first
             );
-            model.violate(Invariant::Atomicity, message);
+            model.violate_of(
+                Subject::record(format_args!("{}-{}", partition.0, partition.1), span.first),
+                Invariant::Atomicity,
+                message,
+            );
         }
     }
 
@@ -259,7 +263,11 @@ impl TransactionModel {
             let (topic, index) = partition;
             let message =
                 format!("{topic}-{index}: the aborted transactions of a fetch response {misread}");
-            model.violate(Invariant::Atomicity, message);
+            model.violate_of(
+                Subject::log(format_args!("{topic}-{index}")),
+                Invariant::Atomicity,
+                message,
+            );
         }
         if let Some(last) = batches.last() {
             self.stable_offset_received(partition, last.end(), model);
@@ -327,7 +335,7 @@ impl TransactionModel {
         if let Some(mismatch) = exchange.mismatch() {
             let (node, api, version) = (node_id(step.machine), request.api.name(), request.version);
             let message = format!("node {node} responded to {api} v{version} with {mismatch}");
-            model.violate(Invariant::TransactionModel, message);
+            model.violate_of(Subject::Conn(conn), Invariant::TransactionModel, message);
         }
         let id = exchange.settled_init()?;
         self.coordinator.ids.get_mut(&id)?.open_inits -= 1;
@@ -420,7 +428,8 @@ impl TransactionModel {
             }
             end = batch.end();
             if let Err((invariant, what)) = self.commit(&partition, &batch, machines, node, model) {
-                model.violate(
+                model.violate_of(
+                    Subject::record(open.name(), batch.offset()),
                     invariant,
                     format!("{}: offset {} {what}", open.name(), batch.offset()),
                 );
@@ -446,7 +455,11 @@ impl TransactionModel {
                 node_id(machine),
                 offsets.start
             );
-            model.violate(Invariant::Damaged, message);
+            model.violate_of(
+                Subject::record(&log, offsets.start),
+                Invariant::Damaged,
+                message,
+            );
         }
         let histories = std::mem::take(&mut self.histories).into_iter();
         let ends = histories.map(|(partition, history)| (partition, history.replay.end()));

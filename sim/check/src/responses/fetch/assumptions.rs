@@ -17,7 +17,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use trialog_log::format::names::LOG;
-use trialog_sim_base::Invariant;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_wire::ids::Offset;
@@ -135,7 +135,11 @@ impl Responses {
         }
         let mut final_gap = None;
         if let Some(problem) = self.wrong_partitions(fetch, response) {
-            model.violate(Invariant::Protocol, format!("a Fetch response {problem}"));
+            model.violate_of(
+                Subject::Conn(fetch.request.conn),
+                Invariant::Protocol,
+                format!("a Fetch response {problem}"),
+            );
         }
         let mut has_records = false;
         for topic in &response.responses {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trialog_base::config::memory::Budget;
 use trialog_core::node::{MemoryUse, Node};
-use trialog_sim_base::Invariant;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_model::{Log, Model};
 use trialog_wire::ids::ConnId;
 
@@ -116,7 +116,7 @@ impl NodeMemory {
             if leaked > 0 && RESPONSE_BUDGETS.contains(&usage.budget) {
                 let (node, name) = (self.machine + 1, usage.budget.name());
                 let message = format!("node {node} has not returned {leaked} bytes to {name}");
-                model.violate(Invariant::Memory, message);
+                model.violate_of(Subject::Node(self.machine), Invariant::Memory, message);
             }
         }
     }

@@ -233,7 +233,7 @@ impl Properties {
                     error if error.is_retriable() => {}
                     error => {
                         let message = format!("a change of properties returned {error}");
-                        cx.checker.violate(Invariant::Protocol, message);
+                        cx.violate(Invariant::Protocol, message);
                     }
                 }
             }

@@ -63,7 +63,7 @@ impl Topics {
                     Session::<SentTask>::decode::<CreateTopicsRequest>(cx, version, frame);
                 let error = response.and_then(|response| Some(response.topics.first()?.error_code));
                 match error {
-                    Some(ErrorCode::NONE) => cx.checker.violate(
+                    Some(ErrorCode::NONE) => cx.violate(
                         Invariant::Protocol,
                         format!("{} was not rejected", sent.task),
                     ),
@@ -151,7 +151,7 @@ impl Topics {
                 match result {
                     Some(result) if result.error_code == ErrorCode::NONE => {
                         if result.low_watermark < *offset {
-                            cx.checker.violate(
+                            cx.violate(
                                 Invariant::Protocol,
                                 format!("records of {tp} below {offset} were deleted, and the log begins at {}", result.low_watermark),
                             );
@@ -272,7 +272,7 @@ impl Topics {
     }
 
     fn on_missing_result(&mut self, cx: &mut Cx<'_>, task: &Task) {
-        cx.checker.violate(
+        cx.violate(
             Invariant::Protocol,
             format!("the response to {task} has no result for it"),
         );
@@ -298,7 +298,6 @@ impl Topics {
             sender.next_at = cx.now + 100 * MILLISECOND;
             return;
         }
-        cx.checker
-            .violate(Invariant::Replay, format!("{task} returned {error}"));
+        cx.violate(Invariant::Replay, format!("{task} returned {error}"));
     }
 }

@@ -182,7 +182,7 @@ impl GroupFuzzer {
 
 fn check_names<'a>(cx: &mut Cx<'_>, api: ApiKey, names: impl Iterator<Item = &'a Str>) {
     if !names.cloned().eq(described_groups()) {
-        cx.checker.violate(
+        cx.violate(
             Invariant::Protocol,
             format!(
                 "the {} response does not list the requested groups",

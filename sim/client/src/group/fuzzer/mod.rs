@@ -235,7 +235,7 @@ impl GroupFuzzer {
                 self.coordinator = coordinator_node(&response).ok();
                 let text = response.error_message.as_deref();
                 if self.coordinator.is_some() && (1..4).contains(&version) && text != Some("NONE") {
-                    cx.checker.violate(
+                    cx.violate(
                         Invariant::Protocol,
                         format!(
                             "FindCoordinator v{version} succeeded with the message {}, not NONE",

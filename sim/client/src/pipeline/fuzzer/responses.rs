@@ -129,7 +129,7 @@ impl Fuzzer {
                     let message = format!(
                         "group {group} accepted a TxnOffsetCommit with a member or generation that it never had"
                     );
-                    cx.checker.violate(Invariant::GroupModel, message);
+                    cx.violate(Invariant::GroupModel, message);
                 }
                 error
             }

@@ -18,6 +18,7 @@ mod series;
 use std::collections::BTreeSet;
 
 use trialog_core::mutant::{self, Mutant};
+use trialog_sim_base::Subject;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_client::generator::Entities;
@@ -107,9 +108,11 @@ impl GeneratedRequests {
                 .filter(|mutant| after.has_reached(*mutant)),
         );
         if let Some((invariant, why)) = violation {
-            env.host
-                .checker
-                .violate(invariant, format!("a fork of node {} {why}", machine + 1));
+            env.host.checker.violate_of(
+                Subject::Node(machine),
+                invariant,
+                format!("a fork of node {} {why}", machine + 1),
+            );
         }
         Some(())
     }

@@ -142,7 +142,9 @@ impl Actor<Simulation> for FileDamage {
                     "node {} serves without its journal volume",
                     node_id(machine)
                 );
-                env.host.checker.violate(Invariant::Lost, message);
+                env.host
+                    .checker
+                    .violate_of(Subject::Node(machine), Invariant::Lost, message);
             }
             Signal::Starting { is_held } if self.needs_new_disks => {
                 **is_held |= !self.replace_disks(env, machine);
@@ -311,7 +313,9 @@ impl FileDamage {
                     "node {} needs new disks, but the other nodes have not taken over",
                     node_id(victim)
                 );
-                env.host.checker.violate(Invariant::Progress, message);
+                env.host
+                    .checker
+                    .violate_of(Subject::Node(victim), Invariant::Progress, message);
             }
         }
         let has_caught_up = env.host.checker.audit_damaged(&env.machines);

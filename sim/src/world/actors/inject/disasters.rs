@@ -282,7 +282,11 @@ fn recover(
             victim + 1,
             key.1
         );
-        env.host.checker.violate(invariant, message);
+        env.host.checker.violate_of(
+            Subject::log(format_args!("{name}-{}", key.1)),
+            invariant,
+            message,
+        );
     }
 }
 
@@ -322,7 +326,7 @@ fn run_nodes(env: &mut Env, watch: &mut Watch<'_>, done: impl Fn(&Env) -> bool) 
         if let Err(message) = watch.check(&env.machines, env.host.checker.replicas()) {
             env.host
                 .checker
-                .violate(Invariant::HighWatermarkRegressed, message);
+                .violate_of(Subject::World, Invariant::HighWatermarkRegressed, message);
         }
     }
 }

@@ -5,9 +5,9 @@
 
 use trialog_base::config::broker_key;
 use trialog_metadata::Resource;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::faults::Fault;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_env::{Stage, newest};
 use trialog_sim_machine::Machine;
 
@@ -50,7 +50,7 @@ pub(super) fn rehearse_restore(env: &mut Env) -> Option<()> {
         let message = "a restored copy of the cluster deletes an object without a rebind";
         env.host
             .checker
-            .violate(Invariant::Tiered, message.to_owned());
+            .violate_of(Subject::World, Invariant::Tiered, message.to_owned());
     }
     Some(())
 }

@@ -22,12 +22,12 @@ pub fn unmet(env: &mut Env, state: &mut PhaseState) -> Option<(Subject, String)>
     if state.goal == Goal::Administer {
         update_replication_factor(env);
         let unserved = probes(env).find_map(Probe::unserved_controller_request)?;
-        return Some((Subject::Node, unserved));
+        return Some((Subject::Quorum, unserved));
     }
     // ISRs count only once every broker's registration or fencing is in the metadata.
     if state.goal == Goal::Converge && !state.nodes_converged {
         if let Some(unmet) = unconverged_node(env, state) {
-            return Some((Subject::Node, unmet));
+            return Some((Subject::Quorum, unmet));
         }
         state.nodes_converged = true;
         state.pending = all_partitions(env);
@@ -50,17 +50,16 @@ pub fn unmet(env: &mut Env, state: &mut PhaseState) -> Option<(Subject, String)>
         (Goal::Converge, Some(_)) => "has not failed over",
         (Goal::Converge, None) => "has not recovered its leader and ISR",
     };
+    let log = format!("{}-{}", image.topics.by_id(id.0)?.name, id.1);
     let mut details = vec![format!(
-        "{}-{} {what} (leader {}, ISR {:?}, ELR {:?}, replicas {:?})",
-        image.topics.by_id(id.0)?.name,
-        id.1,
-        partition.leader,
-        partition.isr,
-        partition.elr,
-        partition.replicas
+        "{log} {what} (leader {}, ISR {:?}, ELR {:?}, replicas {:?})",
+        partition.leader, partition.isr, partition.elr, partition.replicas
     )];
     details.extend(probes(env).filter_map(|probe| probe.failure(*id)));
-    Some((tp.map_or(Subject::Node, Subject::from), details.join("; ")))
+    Some((
+        tp.map_or(Subject::log(log), Subject::from),
+        details.join("; "),
+    ))
 }
 
 /// A new topic can have a replica on every broker that is not cordoned, even a stopped one, if one

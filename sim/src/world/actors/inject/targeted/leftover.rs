@@ -1,9 +1,9 @@
 //! `unreadable-leftover`: a node crashes as it starts to delete a log of a deleted topic, and that log becomes unreadable.
 
 use trialog_base::io::DiskOp;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
+use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_trace::Injection;
@@ -46,7 +46,9 @@ impl Targeted for Leftover {
                 log.topic,
                 log.partition
             );
-            env.host.checker.violate(Invariant::Replay, message);
+            env.host
+                .checker
+                .violate_of(Subject::Node(machine), Invariant::Replay, message);
             return Some(Done);
         }
         let Signal::DiskRequest(DiskOp::Rename { dir, from, to }) = signal else {
