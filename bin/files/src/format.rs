@@ -540,6 +540,7 @@ pub fn random_id() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::meta_properties::META_PROPERTIES;
 
     #[test]
     fn the_command_is_the_one_that_works() {
