@@ -7,8 +7,8 @@ use trialog_base::io::{Effect, Input, Parts};
 use trialog_coordinator::TraceEvent;
 use trialog_group::Groups;
 use trialog_sim_base::Rule;
+use trialog_sim_base::Subject;
 use trialog_sim_base::net::{ClientId, MachineId, ToClient};
-use trialog_sim_base::{Invariant, Subject};
 use trialog_wire::ids::ConnId;
 use trialog_wire::wire::ApiKey;
 

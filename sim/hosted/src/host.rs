@@ -1,8 +1,8 @@
 //! Collects what the environment has for the program outside.
 
 use trialog_sim_base::Rule;
+use trialog_sim_base::Subject;
 use trialog_sim_base::net::{ClientId, ToClient};
-use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_env::Host;
 use trialog_sim_env::inject::FaultHost;
 use trialog_wire::ids::ConnId;

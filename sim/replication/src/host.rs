@@ -7,9 +7,9 @@ use trialog_coordinator::TraceEvent;
 use trialog_extension::balance::State;
 use trialog_group::Groups;
 use trialog_sim_base::Rule;
+use trialog_sim_base::Subject;
 use trialog_sim_base::clock::SECOND;
 use trialog_sim_base::net::{ClientId, ConnRole, MachineId, ToClient, conn_role};
-use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_check_cluster::{
     causes, cluster, epoch_starts, expansions, fencing, protection, registrations, replicas,
     restarted_voters, synced_logs, witnesses,

@@ -14,9 +14,8 @@ use std::{io, thread};
 
 use serde_json::json;
 use trialog_chaos::Settings;
-use trialog_runs::saved_run::RunRecorder;
+use trialog_terminal::exit;
 use trialog_terminal::exit::Failure;
-use trialog_terminal::{exit, signals};
 
 use super::driver::Event;
 use super::instances::Access;

@@ -6,8 +6,6 @@ use serde_json::{Value, json};
 use trialog_chaos::Run;
 use trialog_chaos::faults::{FaultId, FaultState, TimedFault};
 use trialog_http::StatusCode;
-use trialog_runs::saved_run::RunRecorder;
-use trialog_seeds::warn;
 
 use super::routes::{Call, Caller, Reply};
 use crate::args::Args;

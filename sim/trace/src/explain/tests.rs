@@ -61,12 +61,7 @@ fn decision(second: u64, action: &'static str) -> Event {
 }
 
 fn explain(events: &[Event], subject: Subject, invariant: Invariant, message: &str) -> String {
-    let violation = Violation {
-        invariant,
-        at: 100 * SECOND,
-        message: message.to_owned(),
-        subject,
-    };
+    let violation = Violation::new(invariant, 100 * SECOND, subject, message.to_owned());
     let trace = Trace::new(events.to_vec(), Some(&violation), None);
     trace.explanation().join("\n")
 }

@@ -27,7 +27,7 @@ use super::isr::Proposals;
 use super::metadata::{Metadata, changed, created, min_isr, topic_config};
 use super::partitions::{self, Change};
 use super::sessions::Sessions;
-use super::{Checked, Context, PartitionId, cordons, defaults, ensure, suspect_unless};
+use super::{Checked, Context, PartitionId, Suspicion, cordons, defaults, ensure, suspect_unless};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ControllerModel {
@@ -92,7 +92,12 @@ impl ControllerModel {
         }
     }
 
-    pub fn broker_response_sent(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
+    pub fn broker_response_sent(
+        &mut self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        reply: &Reply,
+    ) -> Checked {
         if let Some(response) = reply.decode::<BrokerRegistrationRequest>()
             && response.error_code == ErrorCode::DUPLICATE_BROKER_REGISTRATION
             && let Some(request) = reply.call.decode()
@@ -124,13 +129,18 @@ impl ControllerModel {
             term.healing
                 .election_due_since
                 .take_if(|since| *since < reply.call.at);
-            term.check_balance(cx);
+            term.check_balance(cx, suspicion);
         }
         term.last_heartbeat_at = reply.call.at;
         Ok(())
     }
 
-    pub fn stepped(&mut self, cx: Context<'_>, proposals: &Proposals) -> Checked {
+    pub fn stepped(
+        &mut self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        proposals: &Proposals,
+    ) -> Checked {
         let (controller, quorum) = (cx.node.controller(), cx.node.quorum());
         // The only voter keeps its role while it closes its log, but appends nothing more.
         let is_closing = cx.machine.stopping && !cx.node.is_ready();
@@ -159,7 +169,9 @@ impl ControllerModel {
             {
                 term.idle_since = None;
                 result = result
-                    .and_then(|()| term.check_broker_record(cx, record, &mut self.sessions))
+                    .and_then(|()| {
+                        term.check_broker_record(cx, suspicion, record, &mut self.sessions)
+                    })
                     .and_then(|()| {
                         term.check_partition_record(cx, record, &self.requests, proposals)
                     });
@@ -177,7 +189,8 @@ impl ControllerModel {
             term.check_idle()?;
         }
         let idle_since = *term.idle_since.get_or_insert(cx.now);
-        self.sessions.check_idle(cx, &term.metadata, idle_since);
+        self.sessions
+            .check_idle(cx, suspicion, &term.metadata, idle_since);
         Ok(())
     }
 }
@@ -210,6 +223,7 @@ impl Term {
     fn check_broker_record(
         &mut self,
         cx: Context<'_>,
+        suspicion: &mut Suspicion,
         record: &MetadataRecord,
         sessions: &mut Sessions,
     ) -> Checked {
@@ -240,7 +254,7 @@ impl Term {
             MetadataRecord::UnregisterBroker(broker) => self.broker_left(broker.broker_id, false),
             MetadataRecord::BrokerRegistrationChange(change) => {
                 if let Some(broker) = self.metadata.brokers.get(&change.broker_id) {
-                    sessions.check_change(cx, broker, change)?;
+                    sessions.check_change(cx, suspicion, broker, change)?;
                 }
                 if change.fenced > 0 {
                     self.broker_left(change.broker_id, true);
@@ -432,13 +446,14 @@ impl Term {
     }
 
     /// Heartbeats drive the automatic rebalance, so one must have run between two heartbeats that are an interval apart.
-    fn check_balance(&mut self, cx: Context<'_>) {
+    fn check_balance(&mut self, cx: Context<'_>, suspicion: &mut Suspicion) {
         let Some(interval) = rebalance_interval(cx) else {
             return;
         };
         for ((topic, index), since) in &mut self.imbalanced {
             let since = *since.get_or_insert(cx.now);
             suspect_unless!(
+                suspicion,
                 cx,
                 self.last_heartbeat_at <= since + interval + interval / 1000,
                 Election,

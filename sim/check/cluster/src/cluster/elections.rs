@@ -20,7 +20,7 @@ use trialog_wire::wire::{
     vote_request,
 };
 
-use super::{Checked, Context, ensure, suspect_unless};
+use super::{Checked, Context, Suspicion, ensure, suspect_unless};
 
 const FETCH_TIMEOUT: BrokerKey<i64> = broker_key::CONTROLLER_QUORUM_FETCH_TIMEOUT_MS;
 /// A dynamic voter without its vote files skips so many epochs after that of some voter's log.
@@ -136,7 +136,12 @@ impl VoterModel {
         }
     }
 
-    pub fn response_sent(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
+    pub fn response_sent(
+        &mut self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        reply: &Reply,
+    ) -> Checked {
         self.resignations.remove(&reply.call.id());
         if self.role.leader == Some(cx.id)
             && let Some((voter, _)) = self.replica_fetch(&reply.call)
@@ -156,7 +161,7 @@ impl VoterModel {
         );
         // The node's state is that of its decision only if the response did not wait.
         match granted_vote(cx, reply) {
-            Some((_, vote)) if reply.call.at == cx.now => self.check_grant(cx, &vote),
+            Some((_, vote)) if reply.call.at == cx.now => self.check_grant(cx, suspicion, &vote),
             _ => Ok(()),
         }
     }
@@ -164,6 +169,7 @@ impl VoterModel {
     pub fn stepped(
         &mut self,
         cx: Context<'_>,
+        suspicion: &mut Suspicion,
         history: &VoterHistory,
         highest_epoch: &mut i32,
     ) -> Checked {
@@ -173,7 +179,7 @@ impl VoterModel {
             return Ok(());
         }
         *highest_epoch = history.initial_epoch().max(*highest_epoch);
-        let checked = self.check_step(cx, history, highest_epoch);
+        let checked = self.check_step(cx, suspicion, history, highest_epoch);
         if self.voters != *voters {
             self.voters = voters.clone();
         }
@@ -183,6 +189,7 @@ impl VoterModel {
     fn check_step(
         &mut self,
         cx: Context<'_>,
+        suspicion: &mut Suspicion,
         history: &VoterHistory,
         highest_epoch: &mut i32,
     ) -> Checked {
@@ -223,7 +230,7 @@ impl VoterModel {
                 self.role.epoch
             );
             if epoch == self.role.epoch && !cx.may_step_down() {
-                self.check_leader_lost(cx, history);
+                self.check_leader_lost(cx, suspicion, history);
             }
             *highest_epoch = epoch.max(*highest_epoch);
             self.role = Role {
@@ -279,7 +286,12 @@ impl VoterModel {
         followers.map(|(replica, _)| *replica).chain(local)
     }
 
-    fn check_leader_lost(&self, cx: Context<'_>, history: &VoterHistory) {
+    fn check_leader_lost(
+        &self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        history: &VoterHistory,
+    ) {
         let (role, id, timeout) = (&self.role, cx.id, cx.duration(FETCH_TIMEOUT));
         let (voters, local) = (history.in_force(cx.machine), cx.machine.replica());
         let record = history.record_in_force(cx.machine);
@@ -295,6 +307,7 @@ impl VoterModel {
                     .filter(|(_, follower)| is_recent(follower.fetched_at))
                     .map(|(replica, _)| *replica);
                 suspect_unless!(
+                    suspicion,
                     cx,
                     !is_recent(role.since) && !voters.is_majority(fetching.chain([local])),
                     Election,
@@ -304,6 +317,7 @@ impl VoterModel {
             Some(leader) => {
                 let contact = role.fetched_at.unwrap_or(role.since);
                 suspect_unless!(
+                    suspicion,
                     cx,
                     cx.may_have_elapsed(contact, timeout)
                         || role.suspects_leader
@@ -317,7 +331,12 @@ impl VoterModel {
         }
     }
 
-    fn check_grant(&self, cx: Context<'_>, vote: &vote_request::PartitionData) -> Checked {
+    fn check_grant(
+        &self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        vote: &vote_request::PartitionData,
+    ) -> Checked {
         let (id, candidate, quorum) = (cx.id, vote.replica_id, cx.node.quorum());
         ensure!(
             [Uuid::ZERO, cx.machine.replica().directory].contains(&vote.voter_directory_id),
@@ -333,6 +352,7 @@ impl VoterModel {
                     .is_some_and(|at| !cx.may_have_elapsed(at, cx.duration(FETCH_TIMEOUT)))
         });
         suspect_unless!(
+            suspicion,
             cx,
             !has_live_leader,
             Election,

@@ -6,7 +6,7 @@ use trialog_sim_model::traffic::{Call, Reply, Traffic};
 use trialog_wire::ids::{ConnId, NodeId};
 use trialog_wire::wire::{BrokerHeartbeatRequest, ErrorCode};
 
-use super::{Checked, Context, ensure, suspect_if_overdue};
+use super::{Checked, Context, Suspicion, ensure, suspect_if_overdue};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct HeartbeatModel {
@@ -91,7 +91,7 @@ impl HeartbeatModel {
         self.next.take_if(|next| next.conn == conn);
     }
 
-    pub fn stepped(&mut self, cx: Context<'_>, traffic: &Traffic) {
+    pub fn stepped(&mut self, cx: Context<'_>, suspicion: &mut Suspicion, traffic: &Traffic) {
         self.next.take_if(|next| {
             !cx.node.is_ready()
                 || cx.disk_was_full
@@ -107,6 +107,7 @@ impl HeartbeatModel {
         });
         if let Some(next) = &self.next {
             suspect_if_overdue!(
+                suspicion,
                 cx,
                 cx.timer(next.due),
                 BrokerSession,

@@ -15,7 +15,7 @@ use trialog_wire::wire::{ErrorCode, FetchRequest, Parts, ProduceRequest, Str, ba
 
 use super::joining::NewPosition;
 use super::metadata::{min_isr, minus};
-use super::{Checked, Context, PartitionId, ensure, suspect_if_overdue, suspect_unless};
+use super::{Checked, Context, PartitionId, Suspicion, ensure, suspect_if_overdue, suspect_unless};
 
 const LAG_MAX: BrokerKey<i64> = broker_key::REPLICA_LAG_TIME_MAX_MS;
 /// How often the model looks for lagging followers.
@@ -195,8 +195,13 @@ impl IsrModel {
         }
     }
 
-    pub fn response_sent(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
-        self.confirm_fetch(cx, reply)?;
+    pub fn response_sent(
+        &mut self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        reply: &Reply,
+    ) -> Checked {
+        self.confirm_fetch(cx, suspicion, reply)?;
         let Some(response) = reply.decode::<ProduceRequest>() else {
             return Ok(());
         };
@@ -232,9 +237,14 @@ impl IsrModel {
         Ok(())
     }
 
-    pub fn stepped(&mut self, cx: Context<'_>, proposals: &mut Proposals) -> Checked {
+    pub fn stepped(
+        &mut self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        proposals: &mut Proposals,
+    ) -> Checked {
         for position in self.new_positions.drain(..) {
-            position.check(cx);
+            position.check(cx, suspicion);
         }
         let is_sample_due = cx.now >= self.sampled_at + SAMPLE_INTERVAL;
         let has_verified = self.verifying.iter().any(|(topic, index)| {
@@ -267,12 +277,12 @@ impl IsrModel {
                 .map_err(locate)?;
             if let Some(proposed) = replica.proposed() {
                 self.blocked_at = cx.now;
-                self.check_proposal(cx, replica, proposed, proposals)
+                self.check_proposal(cx, suspicion, replica, proposed, proposals)
                     .map_err(locate)?;
             }
             if is_sample_due {
                 self.sampled_at = cx.now;
-                self.sample(cx, replica).map_err(locate)?;
+                self.sample(cx, suspicion, replica).map_err(locate)?;
             }
         }
         Ok(())
@@ -367,7 +377,12 @@ impl IsrModel {
         }
     }
 
-    fn confirm_fetch(&mut self, cx: Context<'_>, reply: &Reply) -> Checked {
+    fn confirm_fetch(
+        &mut self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        reply: &Reply,
+    ) -> Checked {
         let Some((sender, fetch)) = self
             .fetches
             .iter_mut()
@@ -393,7 +408,7 @@ impl IsrModel {
                 if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE
                     && let Some(position) = fetch.positions.get(&id)
                 {
-                    check_out_of_range(cx, id, position);
+                    check_out_of_range(cx, suspicion, id, position);
                 }
             }
             for data in topic.partitions.iter().filter(|data| {
@@ -421,6 +436,7 @@ impl IsrModel {
     fn check_proposal(
         &mut self,
         cx: Context<'_>,
+        suspicion: &mut Suspicion,
         replica: &Partition,
         proposed: &[(NodeId, i64)],
         proposals: &mut Proposals,
@@ -472,6 +488,7 @@ impl IsrModel {
             );
             if let Some(at) = follower.caught_up_at {
                 suspect_unless!(
+                    suspicion,
                     cx,
                     cx.may_have_elapsed(at, cx.duration(LAG_MAX)),
                     Isr,
@@ -484,7 +501,12 @@ impl IsrModel {
         Ok(())
     }
 
-    fn sample(&mut self, cx: Context<'_>, replica: &Partition) -> Checked {
+    fn sample(
+        &mut self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        replica: &Partition,
+    ) -> Checked {
         let id = (replica.topic_id, replica.index.0);
         let log = cx
             .node
@@ -549,6 +571,7 @@ impl IsrModel {
                     .timer(since + lag)
                     .excused_until(self.blocked_at, "a blocked ISR change");
                 suspect_if_overdue!(
+                    suspicion,
                     cx,
                     shrink.within(lag / 2),
                     Isr,
@@ -627,12 +650,18 @@ fn check_replicable(cx: Context<'_>, id: PartitionId, epoch: i32, records: &Part
 
 /// A follower whose last record is of the current epoch has it from this leader. So its offset is not
 /// beyond the log end, even if it has synced that record before the leader has.
-fn check_out_of_range(cx: Context<'_>, id: PartitionId, position: &Position) {
+fn check_out_of_range(
+    cx: Context<'_>,
+    suspicion: &mut Suspicion,
+    id: PartitionId,
+    position: &Position,
+) {
     let log = replica(cx, id)
         .filter(|replica| replica.usable(Some(LeaderEpoch(position.epoch))).is_ok())
         .and_then(|replica| cx.node.store().view(replica.log));
     if let Some(log) = log.filter(|_| position.last_epoch == position.epoch) {
         suspect_unless!(
+            suspicion,
             cx,
             position.offset < log.start.0,
             Protocol,

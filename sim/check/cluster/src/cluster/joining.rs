@@ -5,7 +5,7 @@
 
 use trialog_wire::ids::{NodeId, Offset, PartitionIndex, Uuid};
 
-use super::{Context, PartitionId, suspect_unless};
+use super::{Context, PartitionId, Suspicion, suspect_unless};
 
 /// A new position of a follower outside the ISR, in the fetch that the current step receives.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ impl NewPosition {
     }
 
     /// Checks the leader after that step.
-    pub fn check(&self, cx: Context<'_>) {
+    pub fn check(&self, cx: Context<'_>, suspicion: &mut Suspicion) {
         let (topic, index) = self.partition;
         let Some(replica) = cx.node.partitions().find(topic, PartitionIndex(index)) else {
             return;
@@ -53,6 +53,7 @@ impl NewPosition {
             && replica.fetch_offset(self.follower) == Some(self.offset)
             && self.offset >= replica.written();
         suspect_unless!(
+            suspicion,
             cx,
             !must_wait || replica.is_joining(self.follower),
             Progress,

@@ -6,7 +6,7 @@ use trialog_sim_model::Log;
 use trialog_sim_model::ledger::Debtor;
 use trialog_sim_model::replicas::{ReplicaHistory, ReplicaId};
 
-use super::{Context, suspect_if_overdue};
+use super::{Context, Suspicion, suspect_if_overdue};
 use crate::replicas::REMOVAL_TIMEOUT;
 
 #[derive(Clone, Debug, Default)]
@@ -18,7 +18,7 @@ pub(super) struct Leftovers {
 }
 
 impl Leftovers {
-    pub fn audit(&mut self, cx: Context<'_>, history: &ReplicaHistory) {
+    pub fn audit(&mut self, cx: Context<'_>, suspicion: &mut Suspicion, history: &ReplicaHistory) {
         let open = cx.node.partitions().iter().filter(|it| it.is_open());
         self.opened.extend(open.map(Log::of));
         let previous = std::mem::take(&mut self.unassigned);
@@ -45,6 +45,7 @@ impl Leftovers {
                 .owes_since(since)
                 .within(REMOVAL_TIMEOUT);
             suspect_if_overdue!(
+                suspicion,
                 cx,
                 removal,
                 Assignment,

@@ -20,7 +20,6 @@ mod retries;
 mod sessions;
 mod throttles;
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use trialog_base::config::BrokerKey;
@@ -86,8 +85,6 @@ struct Context<'a> {
     internal_topics: &'a [(Str, i16)],
     /// Whether a disk operation of this incarnation has run out of space.
     disk_was_full: bool,
-    /// Receives the first suspicion, if rules are checked.
-    suspicion: Option<&'a OnceCell<Alarm>>,
     /// The partition that a suspicion concerns.
     partition: Option<(&'a str, i32)>,
 }
@@ -102,6 +99,9 @@ struct Alarm {
 }
 
 type Checked = Result<(), Alarm>;
+
+/// The first suspicion of a step. It does not end the step's checks, so it masks no safety rule.
+type Suspicion = Option<Alarm>;
 
 /// Returns an [`Alarm`] unless the condition holds.
 macro_rules! ensure {
@@ -120,11 +120,11 @@ use ensure;
 
 /// Notes a suspicion unless the condition holds. The models go on, because the run may.
 macro_rules! suspect_unless {
-    ($cx:expr, $condition:expr, $invariant:ident, $($message:tt)+) => {
+    ($suspicion:expr, $cx:expr, $condition:expr, $invariant:ident, $($message:tt)+) => {
         let holds: bool = $condition;
         if !holds {
             let rule = trialog_sim_base::Invariant::$invariant.suspected();
-            $cx.suspect(rule, format!($($message)+));
+            $cx.suspect($suspicion, rule, format!($($message)+));
         }
     };
 }
@@ -132,10 +132,10 @@ use suspect_unless;
 
 /// Notes a suspicion if the obligation is overdue.
 macro_rules! suspect_if_overdue {
-    ($cx:expr, $obligation:expr, $invariant:ident, $($message:tt)+) => {
+    ($suspicion:expr, $cx:expr, $obligation:expr, $invariant:ident, $($message:tt)+) => {
         if let Some(overdue) = $cx.ledger.overdue($obligation, $cx.now) {
             let rule = trialog_sim_base::Invariant::$invariant.suspected();
-            $cx.suspect(rule, format!("{}: {overdue}", format_args!($($message)+)));
+            $cx.suspect($suspicion, rule, format!("{}: {overdue}", format_args!($($message)+)));
         }
     };
 }
@@ -226,8 +226,8 @@ impl ClusterChecker {
         effects: &[Effect],
         model: &mut Model,
     ) {
-        check(at, machines, model, |cx, model| {
-            self.check_step(at, cx, effects, &model.voters)
+        check(at, machines, model, |cx, suspicion, model| {
+            self.check_step(at, cx, suspicion, effects, &model.voters)
         });
         if let Some(cx) = Context::new(at, machines, &model.ledger, model.now)
             && let Some(process) = self.processes.get_mut(&at)
@@ -267,8 +267,8 @@ impl ClusterChecker {
     fn audit(&mut self, machines: &[Machine], model: &mut Model) {
         for (at, process) in &mut self.processes {
             if !process.disk_was_full {
-                check(*at, machines, model, |cx, model| {
-                    process.leftovers.audit(cx, model.replicas());
+                check(*at, machines, model, |cx, suspicion, model| {
+                    process.leftovers.audit(cx, suspicion, model.replicas());
                     Ok(())
                 });
             }
@@ -279,6 +279,7 @@ impl ClusterChecker {
         &mut self,
         at: MachineId,
         cx: Context<'_>,
+        suspicion: &mut Suspicion,
         effects: &[Effect],
         voters: &VoterHistory,
     ) -> Checked {
@@ -290,17 +291,21 @@ impl ClusterChecker {
         };
         let has_peers = cx.machines.len() > 1;
         if has_peers {
-            process.isr.stepped(cx, &mut self.proposals)?;
-            process.controller.stepped(cx, &self.proposals)?;
-            process.controller.sessions.probes.stepped(cx, effects);
-            process.retries.stepped(cx);
+            process.isr.stepped(cx, suspicion, &mut self.proposals)?;
+            process.controller.stepped(cx, suspicion, &self.proposals)?;
+            process
+                .controller
+                .sessions
+                .probes
+                .stepped(cx, suspicion, effects);
+            process.retries.stepped(cx, suspicion);
             if let Some(reply) = process.received.take() {
-                process.throttles.response_received(cx, &reply);
+                process.throttles.response_received(cx, suspicion, &reply);
             }
-            process.throttles.stepped(cx);
+            process.throttles.stepped(cx, suspicion);
             process
                 .elections
-                .stepped(cx, voters, &mut self.quorum_epoch)?;
+                .stepped(cx, suspicion, voters, &mut self.quorum_epoch)?;
         }
         for effect in effects {
             process.elections.effect_issued(effect);
@@ -311,16 +316,18 @@ impl ClusterChecker {
                         .record(reply.call.api, reply.call.version, &reply.frame);
                     process.controller.admin_response_sent(&reply);
                     if has_peers && !is_probe(reply.call.conn) {
-                        process.controller.broker_response_sent(cx, &reply)?;
-                        process.elections.response_sent(cx, &reply)?;
-                        process.isr.response_sent(cx, &reply)?;
-                        process.throttles.response_sent(cx, &reply);
+                        process
+                            .controller
+                            .broker_response_sent(cx, suspicion, &reply)?;
+                        process.elections.response_sent(cx, suspicion, &reply)?;
+                        process.isr.response_sent(cx, suspicion, &reply)?;
+                        process.throttles.response_sent(cx, suspicion, &reply);
                     }
                 }
                 None => {}
             }
         }
-        process.heartbeats.stepped(cx, &process.traffic);
+        process.heartbeats.stepped(cx, suspicion, &process.traffic);
         Ok(())
     }
 }
@@ -330,15 +337,14 @@ fn check(
     at: MachineId,
     machines: &[Machine],
     model: &mut Model,
-    rules: impl FnOnce(Context<'_>, &Model) -> Checked,
+    rules: impl FnOnce(Context<'_>, &mut Suspicion, &Model) -> Checked,
 ) {
-    let Some(mut cx) = Context::new(at, machines, &model.ledger, model.now) else {
+    let Some(cx) = Context::new(at, machines, &model.ledger, model.now) else {
         return;
     };
-    let suspicion = OnceCell::new();
-    cx.suspicion = Some(&suspicion);
-    let violation = rules(cx, model).err();
-    for alarm in suspicion.into_inner().into_iter().chain(violation) {
+    let mut suspicion = None;
+    let violation = rules(cx, &mut suspicion, model).err();
+    for alarm in suspicion.into_iter().chain(violation) {
         alarm.report(model);
     }
 }
@@ -361,7 +367,6 @@ impl<'a> Context<'a> {
             machines,
             disk_was_full: false,
             internal_topics: &[],
-            suspicion: None,
             partition: None,
         })
     }
@@ -372,9 +377,8 @@ impl<'a> Context<'a> {
         self
     }
 
-    fn suspect(&self, rule: Rule, message: String) {
-        let suspicion = self.suspicion.expect("rules run inside `check`");
-        suspicion.get_or_init(|| Alarm {
+    fn suspect(&self, suspicion: &mut Suspicion, rule: Rule, message: String) {
+        suspicion.get_or_insert_with(|| Alarm {
             rule,
             partition: (self.partition).map(|(topic, index)| format!("{topic}-{index}")),
             message,

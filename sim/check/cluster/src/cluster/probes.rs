@@ -13,7 +13,7 @@ use trialog_wire::ids::ConnId;
 use trialog_wire::wire::BrokerHeartbeatRequest;
 
 use super::metadata::{Metadata, topic_config};
-use super::{Context, suspect_if_overdue, suspect_unless};
+use super::{Context, Suspicion, suspect_if_overdue, suspect_unless};
 
 const PROBE_INTERVAL: u64 = 100 * MILLISECOND;
 const UNREACHED_INTERVAL: u64 = 5 * SECOND;
@@ -109,7 +109,7 @@ impl Probes {
     }
 
     /// Follows the registrations and the new probes, and checks that none is early or missing.
-    pub fn stepped(&mut self, cx: Context<'_>, effects: &[Effect]) {
+    pub fn stepped(&mut self, cx: Context<'_>, suspicion: &mut Suspicion, effects: &[Effect]) {
         if !cx.machine.roles().controller || !cx.machine.config().trialog_fast_failover_enable() {
             return;
         }
@@ -153,6 +153,7 @@ impl Probes {
                         .any(|at| at.host == host.as_str() && at.port == *port)
                 {
                     suspect_unless!(
+                        suspicion,
                         cx,
                         broker
                             .probed_at
@@ -165,7 +166,7 @@ impl Probes {
                     broker.started_at = cx.now;
                 }
             }
-            broker.check_probed(cx, *id);
+            broker.check_probed(cx, suspicion, *id);
         }
     }
 
@@ -188,9 +189,10 @@ impl Probes {
     }
 
     /// The controller has written all that it has decided.
-    pub fn check_idle(&mut self, cx: Context<'_>) {
+    pub fn check_idle(&mut self, cx: Context<'_>, suspicion: &mut Suspicion) {
         while let Some((id, decision)) = self.decisions.pop_first() {
             suspect_unless!(
+                suspicion,
                 cx,
                 decision != EarlyFence::Required,
                 BrokerSession,
@@ -284,7 +286,7 @@ impl Probes {
 }
 
 impl Evidence {
-    fn check_probed(&mut self, cx: Context<'_>, id: i32) {
+    fn check_probed(&mut self, cx: Context<'_>, suspicion: &mut Suspicion, id: i32) {
         let needs_probe = cx.node.controller().is_active()
             && id != cx.id
             && self.is_unfenced
@@ -301,6 +303,7 @@ impl Evidence {
             UNREACHED_INTERVAL
         };
         suspect_if_overdue!(
+            suspicion,
             cx,
             cx.timer(since + interval),
             BrokerSession,

@@ -7,7 +7,7 @@ use trialog_sim_model::traffic::Reply;
 use trialog_wire::ids::ConnId;
 use trialog_wire::wire::{ApiKey, BrokerHeartbeatRequest, ErrorCode};
 
-use super::{Context, PartitionId, suspect_if_overdue};
+use super::{Context, PartitionId, Suspicion, suspect_if_overdue};
 
 /// Heartbeats and AlterPartition share a connection, so accepted heartbeats prove that a retry would have got through.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +29,7 @@ impl RetryModel {
         self.heartbeat = accepted.map(|_| (reply.call.conn, reply.call.at));
     }
 
-    pub fn stepped(&mut self, cx: Context<'_>) {
+    pub fn stepped(&mut self, cx: Context<'_>, suspicion: &mut Suspicion) {
         let leader = cx
             .node
             .quorum()
@@ -67,6 +67,7 @@ impl RetryModel {
                 self.undecided.insert((conn, id, epoch), since);
                 let then = Context { now: sent_at, ..cx };
                 suspect_if_overdue!(
+                    suspicion,
                     then,
                     cx.timer(since),
                     Isr,

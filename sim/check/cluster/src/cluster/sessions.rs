@@ -12,7 +12,7 @@ use trialog_wire::wire::{
 
 use super::metadata::Metadata;
 use super::probes::{EarlyFence, Probes};
-use super::{Checked, Context, ensure, suspect_if_overdue, suspect_unless};
+use super::{Checked, Context, Suspicion, ensure, suspect_if_overdue, suspect_unless};
 
 /// The registrations and heartbeats that one node has received from brokers.
 #[derive(Clone, Debug, Default)]
@@ -138,6 +138,7 @@ impl Sessions {
     pub fn check_change(
         &mut self,
         cx: Context<'_>,
+        suspicion: &mut Suspicion,
         broker: &RegisterBrokerRecord,
         change: &BrokerRegistrationChangeRecord,
     ) -> Checked {
@@ -162,6 +163,7 @@ impl Sessions {
                 EarlyFence::Allowed => {}
                 EarlyFence::Forbidden(obstacle) => {
                     suspect_unless!(
+                        suspicion,
                         cx,
                         has_expired || has_restarted || is_leaving || session.wants_fence,
                         BrokerSession,
@@ -208,8 +210,14 @@ impl Sessions {
     }
 
     /// Checks that expired sessions are fenced. The controller has had nothing to write since `idle_since`.
-    pub fn check_idle(&mut self, cx: Context<'_>, metadata: &Metadata, idle_since: u64) {
-        self.probes.check_idle(cx);
+    pub fn check_idle(
+        &mut self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        metadata: &Metadata,
+        idle_since: u64,
+    ) {
+        self.probes.check_idle(cx, suspicion);
         for (id, broker) in metadata
             .brokers
             .iter()
@@ -227,6 +235,7 @@ impl Sessions {
                 .timer(renewed.saturating_add(self.timeout))
                 .excused_until(idle_since, "other writes of the controller");
             suspect_if_overdue!(
+                suspicion,
                 cx,
                 fencing,
                 BrokerSession,

@@ -16,7 +16,7 @@ use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, PartitionIndex};
 use trialog_wire::wire::fetch_response::PartitionData;
 use trialog_wire::wire::{ErrorCode, FetchRequest, FetchResponse, batch};
 
-use super::{Context, PartitionId, suspect_unless};
+use super::{Context, PartitionId, Suspicion, suspect_unless};
 
 /// The credit of one byte. A rate times nanoseconds has this scale.
 const BYTE: i128 = SECOND as i128;
@@ -71,7 +71,7 @@ struct Transfer {
 }
 
 impl ThrottleModel {
-    pub fn stepped(&mut self, cx: Context<'_>) {
+    pub fn stepped(&mut self, cx: Context<'_>, suspicion: &mut Suspicion) {
         let image = cx.node.image();
         if self.applied.replace(image.offset) != Some(image.offset) {
             self.leader
@@ -88,6 +88,7 @@ impl ThrottleModel {
                 .filter(|replica| !replica.assignment().isr.contains(&NodeId(cx.id)))
                 .count();
             suspect_unless!(
+                suspicion,
                 cx,
                 held <= lagging,
                 Throttle,
@@ -99,13 +100,13 @@ impl ThrottleModel {
                     && cx.node.is_held(replica.log)
                     && self.follower.position(replica).is_some()
                 {
-                    check_not_awaited(cx.about(&replica.topic, id.1), replica);
+                    check_not_awaited(cx.about(&replica.topic, id.1), suspicion, replica);
                 }
             }
         }
     }
 
-    pub fn response_sent(&mut self, cx: Context<'_>, reply: &Reply) {
+    pub fn response_sent(&mut self, cx: Context<'_>, suspicion: &mut Suspicion, reply: &Reply) {
         if self.leader.config.replicas.is_empty() || reply.call.is_from_client() {
             return;
         }
@@ -113,13 +114,12 @@ impl ThrottleModel {
         let Some((request, response)) = request.zip(reply.decode::<FetchRequest>()) else {
             return;
         };
-        match follower_of(&request) {
-            Some(follower) => self.leader.count(cx, reply, &response, follower),
-            None => {}
+        if let Some(follower) = follower_of(&request) {
+            self.leader.count(cx, suspicion, reply, &response, follower);
         }
     }
 
-    pub fn response_received(&mut self, cx: Context<'_>, reply: &Reply) {
+    pub fn response_received(&mut self, cx: Context<'_>, suspicion: &mut Suspicion, reply: &Reply) {
         let request = reply.call.decode::<FetchRequest>();
         let follower = request.as_ref().and_then(follower_of);
         let Some(response) = follower.and_then(|_| reply.decode::<FetchRequest>()) else {
@@ -128,7 +128,7 @@ impl ThrottleModel {
         self.follower.update_positions(cx, &response);
         match self.follower.config.replicas.is_empty() {
             true => {}
-            false => self.follower.count(cx, reply, &response, cx.id),
+            false => self.follower.count(cx, suspicion, reply, &response, cx.id),
         }
     }
 
@@ -232,7 +232,14 @@ impl Meter {
         }
     }
 
-    fn count(&mut self, cx: Context<'_>, reply: &Reply, response: &FetchResponse, follower: i32) {
+    fn count(
+        &mut self,
+        cx: Context<'_>,
+        suspicion: &mut Suspicion,
+        reply: &Reply,
+        response: &FetchResponse,
+        follower: i32,
+    ) {
         self.advance(cx);
         for topic in &response.responses {
             for data in &topic.partitions {
@@ -241,7 +248,7 @@ impl Meter {
                     && let Some(replica) = replica(cx, id)
                 {
                     let cx = cx.about(&replica.topic, id.1);
-                    self.count_partition(cx, replica, follower, data, reply.call.at);
+                    self.count_partition(cx, suspicion, replica, follower, data, reply.call.at);
                 }
             }
         }
@@ -255,6 +262,7 @@ impl Meter {
     fn count_partition(
         &mut self,
         cx: Context<'_>,
+        suspicion: &mut Suspicion,
         replica: &Partition,
         follower: i32,
         data: &PartitionData,
@@ -284,6 +292,7 @@ impl Meter {
             && requested_at > self.configured_at
             && Some(first.header.last_offset().0) < transfer.committed;
         suspect_unless!(
+            suspicion,
             cx,
             !is_leader_limited || records.len() == first.bytes.len() || bytes <= window,
             Throttle,
@@ -315,6 +324,7 @@ impl Meter {
             return;
         }
         suspect_unless!(
+            suspicion,
             cx,
             self.had_credit_at > previous.at
                 || self.credit_max > 0
@@ -337,7 +347,7 @@ fn follower_of(request: &FetchRequest) -> Option<i32> {
 }
 
 /// The leader's high watermark must not be waiting for a replica that its follower holds.
-fn check_not_awaited(cx: Context<'_>, held: &Partition) {
+fn check_not_awaited(cx: Context<'_>, suspicion: &mut Suspicion, held: &Partition) {
     let machine = held.follows().and_then(|leader| machine_of(leader.0));
     let Some(leader) = machine.and_then(|at| Context::new(at, cx.machines, cx.ledger, cx.now))
     else {
@@ -350,6 +360,7 @@ fn check_not_awaited(cx: Context<'_>, held: &Partition) {
     // Both clocks drift.
     let lag = leader.duration(LAG);
     suspect_unless!(
+        suspicion,
         cx,
         since.is_none_or(|since| cx.now >= leader.machine.clock.simulated(since) + lag - lag / 500),
         Throttle,
