@@ -15,6 +15,7 @@ use crate::faults::{
 };
 use crate::history::Action;
 
+const UNLABELED: &str = "those without a known pattern";
 /// The instances have joined their group this long after the first one has fetched.
 const JOIN_TIME: u64 = 8 * SECOND;
 
@@ -161,16 +162,20 @@ impl Run {
         }
     }
 
-    /// Lists the kinds of call that have had a fault, and the others that change state.
+    /// Lists the kinds of call that have had a fault, and the others.
     pub(super) fn list_calls(&self, coverage: &mut Coverage) {
         let mut calls: BTreeMap<(&str, &str), bool> = BTreeMap::new();
         for call in self.history.calls.since(self.faults_from.unwrap_or(0)) {
             if let Some(name) = &call.dependency {
-                let label = call.label().unwrap_or("those without a known pattern");
+                let label = call.label().unwrap_or(UNLABELED);
                 *calls.entry((name, label)).or_default() |= call.fault_at.is_some();
             }
         }
         for name in BTreeSet::from_iter(calls.keys().map(|(name, _)| *name)) {
+            // A call without a pattern may be any of the others, once its statement is prepared.
+            if calls.get(&(name, UNLABELED)) == Some(&true) {
+                calls.retain(|(other, _), is_hit| *is_hit || *other != name);
+            }
             for (is_hit, lines) in [
                 (true, &mut coverage.covered),
                 (false, &mut coverage.not_covered),

@@ -119,6 +119,22 @@ fn a_lost_reply_comes_after_the_service_has_the_call_and_explains_the_retry() {
 }
 
 #[test]
+fn the_fault_at_the_call_of_a_record_is_its_suspect_however_late_it_comes() {
+    let faults = json!([
+        {"kind": "lost-reply"},
+        {"kind": "instance-restart", "on": {"pattern": "INSERT"}},
+    ]);
+    let mut client = application(planning(faults, settings()));
+    call(&mut client.run, "UPDATE order-6");
+    after(&mut client.run, 20 * SECOND);
+    call(&mut client.run, "INSERT order-7");
+    (0..2).for_each(|_| client.run.on_processed(b"order-7"));
+    let report = client.run.finish(None);
+    let kinds = report.findings[0].faults.iter().map(|fault| &fault.kind);
+    assert_eq!(Vec::from_iter(kinds), ["instance-restart"]);
+}
+
+#[test]
 fn a_pause_holds_its_call_until_the_instance_resumes() {
     let on = json!({"pattern": "COMMIT"});
     let mut run = with_faults(json!([{"kind": "instance-pause", "duration": "5s", "on": on}]));

@@ -23,22 +23,24 @@ type Found<'a> = (&'a Call, bool);
 
 /// The steps of a record's path that are calls and marks.
 pub fn steps(history: &History, located: Located<'_>, trail: &Trail) -> Vec<Step> {
-    let steps = of_record(history, located, trail)
-        .into_iter()
-        .map(|(call, has_id)| {
-            let caller = match call.process.filter(|_| history.clients.has_instances) {
-                Some(process) => format!("instance {}", process.instance),
-                None => "the application".to_owned(),
-            };
-            let (details, id) = (call.describe(), if has_id { " with its id" } else { "" });
-            let Some(name) = &call.dependency else {
-                let text = format!("{caller} printed a mark{id} ({details})");
-                return Step::new("mark", call.at, text);
-            };
-            let outcome = call.describe_outcome();
-            let text = format!("{caller} called {name}{id} ({details}): {outcome}");
-            Step::new("call", call.at, text)
-        });
+    let calls = of_record(history, located, trail);
+    let is_identified = calls.iter().any(|(_, has_id)| *has_id);
+    let steps = calls.into_iter().map(|(call, has_id)| {
+        let caller = match call.process.filter(|_| history.clients.has_instances) {
+            Some(process) => format!("instance {}", process.instance),
+            None => "the application".to_owned(),
+        };
+        let (details, id) = (call.describe(), if has_id { " with its id" } else { "" });
+        let outcome = call.describe_outcome();
+        let (kind, text) = match &call.dependency {
+            Some(name) => ("call", format!("called {name}{id} ({details}): {outcome}")),
+            None => ("mark", format!("printed a mark{id} ({details})")),
+        };
+        Step {
+            fault_at: call.fault_at.filter(|_| is_identified),
+            ..Step::new(kind, call.at, format!("{caller} {text}"))
+        }
+    });
     steps.collect()
 }
 

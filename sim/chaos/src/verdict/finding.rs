@@ -307,18 +307,31 @@ impl<'a> Findings<'a> {
         | Occasion::InterruptedBy(at, _)
         | Occasion::Habit(at)) = occasion;
         let process = client.and_then(|client| history.clients[client].process);
-        let fault = occasion
+        let mut fault = occasion
             .fault(faults, process.map_or(1, |process| process.instance))
             .filter(|_| !Cause::REWINDS.contains(&diagnosis.cause));
-        draft.faults.extend(fault);
         if draft.focus.as_ref().is_none_or(|focus| at < focus.at) {
             let partition = record.location.to_owned();
             draft.client = client;
             draft.path = path();
+            // A fault at the record's own call is better evidence than a time. The end of a process
+            // may still be what has lost the record.
+            let at_calls = path::faults_at_calls(&draft.path, faults);
+            let guessed =
+                fault.filter(|index| at_calls.is_empty() || !faults[*index].is_of_dependency());
+            fault = fault
+                .filter(|index| at_calls.contains(index))
+                .or(at_calls.first().copied())
+                .or(fault);
+            draft.faults.extend(at_calls.into_iter().chain(guessed));
             if let Some(client) = client.filter(|_| Cause::STALLS.contains(&diagnosis.cause)) {
                 path::insert_failures(&mut draft.path, history, client);
             }
-            path::insert_faults(&mut draft.path, faults, fault.map(|index| &faults[index]));
+            path::insert_faults(
+                &mut draft.path,
+                faults,
+                guessed.or(fault).map(|index| &faults[index]),
+            );
             draft.evidence = diagnosis
                 .evidence
                 .map(|text| format!("{partition}: {text}"));
@@ -328,6 +341,7 @@ impl<'a> Findings<'a> {
                 fault: fault.map(|index| faults[index].clone()),
             });
         }
+        draft.faults.extend(fault);
     }
 
     pub(super) fn finish(mut self) -> Vec<Finding> {

@@ -24,6 +24,9 @@ pub struct Step {
     pub at_ms: Option<u64>,
     /// The event, in words.
     pub text: String,
+    /// When a fault met this call, if the record's id shows that the call is the record's.
+    #[serde(skip)]
+    pub(super) fault_at: Option<u64>,
 }
 
 /// The deliveries of one record to the groups that work on its topic.
@@ -41,6 +44,7 @@ impl Step {
             kind,
             at_ms: Some(at / MILLISECOND),
             text,
+            fault_at: None,
         }
     }
 
@@ -49,6 +53,7 @@ impl Step {
             kind: "end",
             at_ms: None,
             text,
+            fault_at: None,
         }
     }
 
@@ -58,6 +63,12 @@ impl Step {
             None => self.text.clone(),
         }
     }
+}
+
+/// The indexes of the faults that have met the record's own calls.
+pub fn faults_at_calls(path: &[Step], faults: &[Injected]) -> Vec<usize> {
+    let is_at_call = |fault: &Injected| path.iter().any(|step| step.fault_at == Some(fault.at_ns));
+    Vec::from_iter((0..faults.len()).filter(|index| is_at_call(&faults[*index])))
 }
 
 /// Adds the `blamed` fault to a path, and every other that was active during its steps.
