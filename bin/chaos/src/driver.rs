@@ -335,6 +335,7 @@ impl<'a> Driver<'a> {
             self.run.abort();
         }
         self.run.end(has_exited);
+        self.relay.proxy.check_services(self.run);
         self.instances.stop();
         self.state = State::Stopping;
     }

@@ -28,7 +28,7 @@ const REJECTIONS_MAX: usize = 5;
 pub struct Relay<'a> {
     security: &'a Security,
     pub load: Load,
-    proxy: Proxy,
+    pub proxy: Proxy,
     /// Why TLS or SASL rejected connections.
     pub rejections: BTreeSet<String>,
     /// When the application last sent records.

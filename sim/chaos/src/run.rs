@@ -25,8 +25,8 @@ use trialog_wire::ids::ConnId;
 use crate::calls::{CallOutput, CallSettings};
 use crate::evictions::Evictions;
 use crate::faults::{
-    Condition, Disruption, Effects, Hits, Injected, Injector, Readiness, Schedule, Script,
-    Selection, TimedFault,
+    Disruption, Effects, Hits, Injected, Injector, Readiness, Schedule, Script, Selection,
+    TimedFault,
 };
 use crate::feed::Feeder;
 use crate::history::{History, Id, Labeling, Process};
@@ -520,7 +520,7 @@ impl Run {
             faults: self.faults().to_vec(),
             planned: self.describe_planned_faults(),
             late_faults: self.script.late,
-            unmet_conditions: set_of(self.script.unmet_conditions().map(Condition::describe)),
+            unmet_conditions: set_of(self.script.unmet_conditions()),
             starved_for: self.starvation.delay(),
             has_used_all_recovery: waited_until.saturating_sub(cutoff)
                 >= self.settings.recovery.timeout,

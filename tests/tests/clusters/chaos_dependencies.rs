@@ -99,6 +99,35 @@ fn a_wrong_dependency_is_an_error_before_the_run() {
 }
 
 #[test]
+fn a_service_that_dies_with_its_client_is_no_finding() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let service = format!("db={}", listener.local_addr().expect("an address"));
+    // The first connection is the check before the run. The port closes before the second one does.
+    thread::spawn(move || {
+        let client = listener.incoming().nth(1);
+        drop(listener);
+        drop(client);
+    });
+    let home = tempfile::tempdir().expect("a directory");
+    let script = r#"address={db}; read -r < "/dev/tcp/${address/://}""#;
+    let mut command = Command::new(binary());
+    command.args([
+        "chaos",
+        "--dependency",
+        &service,
+        "--",
+        "bash",
+        "-c",
+        script,
+    ]);
+    let (status, out, err) = finish(command.current_dir(home.path()), TIMEOUT);
+    assert!(
+        status.code() == Some(2) && out.contains("became unreachable"),
+        "{out}{err}"
+    );
+}
+
+#[test]
 #[ignore = "needs kcat"]
 fn a_charge_that_is_retried_after_a_lost_reply_is_found_without_its_bytes() {
     let home = tempfile::tempdir().expect("a directory");

@@ -90,6 +90,8 @@ pub struct Proxy {
     connections: BTreeMap<CallConn, Decisions>,
     /// Whether each dependency accepts connections.
     listening: Vec<watch::Sender<bool>>,
+    /// The services that must still be reachable. None is left once the application is being stopped.
+    required: Vec<Service>,
 }
 
 impl DependencyArgs {
@@ -187,11 +189,13 @@ impl Ports {
         events: &SyncSender<E>,
         owners: &Owners,
     ) -> Result<Proxy, Failure> {
+        let required = Vec::from_iter(self.services.iter().map(|(service, _)| service.clone()));
         let listening = sockets::serve(self.services, events, owners)
             .map_err(|error| Failure::failed(format_args!("cannot start the proxy: {error}")))?;
         Ok(Proxy {
             connections: BTreeMap::new(),
             listening,
+            required,
         })
     }
 }
@@ -213,8 +217,19 @@ impl Proxy {
                 self.connections.remove(&conn);
                 run.on_call_close(conn);
             }
+            CallEvent::Failed(_) if self.required.is_empty() => {}
             CallEvent::Failed(why) => run.on_proxy_failure(why),
             CallEvent::Printed(process, line) => run.on_output(process, &line),
+        }
+    }
+
+    /// Connects to each service once more. An application that has failed with its service may not
+    /// have tried that. Call it before the instances are stopped, which may stop a service too.
+    pub fn check_services(&mut self, run: &mut Run) {
+        for service in self.required.drain(..) {
+            if let Err(error) = TcpStream::connect_timeout(&service.address, CONNECT_TIMEOUT) {
+                run.on_proxy_failure(service.describe_loss(&error));
+            }
         }
     }
 

@@ -24,6 +24,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
+#[derive(Clone)]
 pub struct Service {
     pub index: usize,
     pub name: String,
@@ -80,6 +81,15 @@ pub fn serve<E: From<SocketEvent> + Send + 'static>(
     }
     thread::Builder::new().spawn(move || runtime.block_on(std::future::pending::<()>()))?;
     Ok(switches)
+}
+
+impl Service {
+    pub fn describe_loss(&self, error: &io::Error) -> String {
+        let Service { name, address, .. } = self;
+        format!(
+            "the dependency {name} at {address} became unreachable ({error}), so the run has no findings; keep the service running"
+        )
+    }
 }
 
 impl Port {
@@ -165,10 +175,7 @@ impl<E: From<SocketEvent> + Send + 'static> Shared<E> {
         let mut server = match connect(service.address, &client).await {
             Ok(server) => server,
             Err(error) => {
-                let Service { name, address, .. } = &*service;
-                reporter.report(CallEvent::Failed(format!(
-                    "the dependency {name} at {address} became unreachable ({error}), so the run has no findings; keep the service running"
-                )));
+                reporter.report(CallEvent::Failed(service.describe_loss(&error)));
                 return reporter.report(CallEvent::Closed);
             }
         };

@@ -9,7 +9,7 @@ use trialog_sim_base::clock::SECOND;
 use trialog_wire::ids::ConnId;
 
 use super::{Anchor, CallFault, Condition, Injected, Kind, Moment, Planned, Request, TimedFault};
-use crate::history::Process;
+use crate::history::{Action, Process};
 
 /// Without a deadline, a condition applies for this long after the rest of its anchor is met.
 pub const CONDITION_TIMEOUT: u64 = 10 * SECOND;
@@ -73,6 +73,8 @@ struct Entry {
     leader: Option<FaultId>,
     /// The instance that this leader has hit.
     instance: Option<usize>,
+    /// The call that it has taken did not have its size or its number.
+    has_missed_call: bool,
     /// The matching requests so far.
     count: u64,
     /// One of them had its record.
@@ -121,6 +123,7 @@ impl Script {
             origin: origin.filter(|_| leader.is_none()),
             leader: leader.map(FaultId),
             instance: None,
+            has_missed_call: false,
             count: 0,
             has_seen_record: false,
             ready_at: None,
@@ -176,6 +179,15 @@ impl Script {
     ) -> Option<Due> {
         for (index, entry) in self.entries.iter_mut().enumerate() {
             if let Some(fit) = entry.fit(now, request, &mut holds) {
+                if let Some(anchor) = entry
+                    .written
+                    .on
+                    .as_ref()
+                    .filter(|_| request.call().is_some())
+                {
+                    let has_number = anchor.nth.is_none_or(|nth| nth.get() == entry.count);
+                    entry.has_missed_call = !has_number || !anchor.has_size_of(request);
+                }
                 let due = entry.due(index, fit);
                 if due.moment != Some(Moment::Response) {
                     return Some(due);
@@ -245,6 +257,15 @@ impl Script {
         self.entries[id.0].state = State::Waiting;
     }
 
+    /// Whether a fault has the time to wait for a call or a mark.
+    pub fn waits_for_call(&self, now: u64) -> bool {
+        let mut waiting = self.entries.iter().filter(|entry| entry.waits(now));
+        waiting.any(|entry| match &entry.written.on {
+            Some(anchor) => anchor.is_external(),
+            None => entry.fault.kind.waits_for(Action::Call),
+        })
+    }
+
     /// Whether a fault has the time to wait for this condition.
     pub fn waits_for(&self, now: u64, condition: Condition) -> bool {
         let mut waiting = self.entries.iter().filter(|entry| entry.waits(now));
@@ -291,12 +312,26 @@ impl Script {
         pending.map(|entry| &entry.written)
     }
 
-    /// The conditions that never held, although their faults came.
-    pub fn unmet_conditions(&self) -> impl Iterator<Item = Condition> {
-        let entries = self.entries.iter();
-        entries
-            .filter(|entry| matches!(entry.state, State::Injected(..)) && !entry.has_held)
-            .filter_map(|entry| entry.written.on.as_ref()?.condition)
+    /// The conditions that never held, although their faults came, in words.
+    pub fn unmet_conditions(&self) -> impl Iterator<Item = &'static str> {
+        let injected = self
+            .entries
+            .iter()
+            .filter(|entry| entry.injected().is_some());
+        injected.flat_map(|entry| {
+            let condition = entry
+                .written
+                .on
+                .as_ref()
+                .and_then(|anchor| anchor.condition);
+            let condition = condition
+                .filter(|_| !entry.has_held)
+                .map(Condition::describe);
+            let call = entry
+                .has_missed_call
+                .then_some("the call has its planned size and number");
+            condition.into_iter().chain(call)
+        })
     }
 
     /// The injected faults.

@@ -32,7 +32,11 @@ impl Run {
         let now = self.now();
         self.script.count(request);
         self.dependencies.draw.script.count(request);
-        // The calls with which an application starts are no work yet.
+        // Only a test arms a fault this early. Its application may call before it writes, as to an outbox.
+        if self.is_waiting() && self.script.waits_for_call(now) {
+            self.begin_faults();
+        }
+        // Otherwise, the calls with which an application starts are no work yet.
         if self.is_waiting() || self.history.clients.is_stopping {
             return Fate::Forward;
         }

@@ -167,10 +167,7 @@ impl Run {
 
     /// The proxy cannot reach a service, or cannot listen. The run then has no finding.
     pub fn on_proxy_failure(&mut self, why: String) {
-        // A service that a container engine stops with the instances has served the entire run.
-        if !self.history.clients.is_stopping {
-            self.dependencies.failure.get_or_insert(why);
-        }
+        self.dependencies.failure.get_or_insert(why);
     }
 
     /// The reason that [`Run::on_proxy_failure`] has got.

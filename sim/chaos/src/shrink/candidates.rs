@@ -1,6 +1,9 @@
 //! Derives plans with fewer, earlier or better aimed faults from those of a run.
 
 use crate::history::Action;
+use std::num::{NonZeroU64, NonZeroUsize};
+use std::ops::Range;
+
 use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::text::Nanos;
 
@@ -15,6 +18,8 @@ type Faults = Vec<TimedFault>;
 pub const EARLY: u64 = 2 * SECOND;
 /// By then, most are past their start too, at which batches are small and pauses long.
 const SETTLED: u64 = 6 * SECOND;
+/// These calls of an instance come after its login, and cover a transaction of up to four calls.
+const CALL_NUMBERS: Range<u64> = 30..34;
 /// A moved fault begins at most this long after the end of the one before.
 const GAP_MAX: u64 = 4 * SECOND;
 /// So many suspects are tried alone.
@@ -94,15 +99,16 @@ pub fn reductions(faults: &[TimedFault]) -> Vec<Faults> {
     plans
 }
 
-/// The plans to try if `faults` reproduces only now and then. The first comes later. Each other one
-/// aims a fault at another condition, or at another request that the `original` run has met.
+/// The plans to try if `faults` reproduces only now and then. They number its call, come later, or
+/// aim a fault at another condition, or at another request that the `original` run has met.
 pub fn variations(faults: &[TimedFault], original: &[TimedFault]) -> Vec<Faults> {
     let delay = SETTLED.saturating_sub(start(faults));
     let later = faults.iter().map(|fault| TimedFault {
         at: Some(time(fault) + delay),
         ..fault.clone()
     });
-    let mut plans = vec![Vec::from_iter(later)];
+    let mut plans = Vec::from_iter(numbered(faults));
+    plans.push(Vec::from_iter(later));
     for (index, fault) in faults.iter().enumerate().filter(|_| faults.len() <= 2) {
         let Some(anchor) = &fault.on else {
             continue;
@@ -163,6 +169,27 @@ pub fn variations(faults: &[TimedFault], original: &[TimedFault]) -> Vec<Faults>
     }
     plans.retain(|plan| plan != faults);
     plans
+}
+
+/// The first fault at each of a few successive calls, if no pattern identifies its call. Prepared
+/// statements may not differ even in size, but their order is the same in each run.
+fn numbered(faults: &[TimedFault]) -> impl Iterator<Item = Faults> {
+    let anchor = faults.first().and_then(|fault| fault.on.as_ref());
+    let anchor = anchor.filter(|on| on.request == Some(Action::Call) && on.pattern.is_none());
+    CALL_NUMBERS.filter_map(move |nth| {
+        let on = Anchor {
+            instance: NonZeroUsize::new(1),
+            nth: NonZeroU64::new(nth),
+            bytes: None,
+            condition: None,
+            deadline: None,
+            ..anchor?.clone()
+        };
+        let mut plan = faults.to_vec();
+        plan[0].at = Some(0);
+        plan[0].on = Some(on);
+        Some(plan)
+    })
 }
 
 /// The same faults, which only wait until their instances are at work.

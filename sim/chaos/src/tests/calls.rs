@@ -170,6 +170,31 @@ fn a_held_reply_arrives_late() {
 }
 
 #[test]
+fn a_fault_that_gives_up_the_size_of_its_call_reports_that() {
+    for (call_bytes, unmet) in [(30, 0), (12, 1)] {
+        let on = json!({"bytes": 30, "deadline": "1s"});
+        let mut run = with_faults(json!([{"kind": "lost-reply", "on": on}]));
+        after(&mut run, 2 * SECOND);
+        call(&mut run, &"x".repeat(call_bytes));
+        let report = run.finish(None);
+        assert_eq!(
+            (report.faults.len(), report.unmet_conditions.len()),
+            (1, unmet)
+        );
+    }
+}
+
+#[test]
+fn an_armed_fault_meets_a_call_before_any_kafka_request() {
+    let mut run = Client::new(settings()).run;
+    run.on_call_open(CONN, 0, None);
+    assert_eq!(call(&mut run, "CREATE TABLE"), [PASSED]);
+    run.arm(parse_fault(&json!({"kind": "lost-reply"})).unwrap())
+        .unwrap();
+    assert!(call(&mut run, "INSERT").contains(&Output::Call(Reset(CONN))));
+}
+
+#[test]
 fn a_follower_waits_for_the_outage_before_it() {
     let mut run = with_faults(json!([
         {"kind": "dependency-outage", "duration": "1s", "on": {"pattern": "INSERT"}},

@@ -263,7 +263,7 @@ causes! {
         "Commit an offset only after its result is stored; a send counts once it is acknowledged. {late_commit}";
     SkippedAfterFailedCall "missing" [Application]: "committed {} without a result, after a dependency had failed",
         "A call failed or could not connect while the application had the record, and the application went on to later records.",
-        "Retry the call until it succeeds, or exit without a commit. Commit an offset only after the service has confirmed its result.";
+        "Retry the call until it succeeds. Or exit without a commit, so that a supervisor starts the process again, and pass --restart. Commit an offset only after the service has confirmed its result.";
     AcknowledgeBeforeProcessing "missing" [Application, Setting]: "acknowledged {} without a result",
         "The record was accepted before it was processed, or was rejected. In implicit mode, the next poll accepts all records.",
         "{explicit_accept} Accept a record after its result is stored, and release it after a temporary error.";
