@@ -1,4 +1,4 @@
-// The parts that only a report of `trialog chaos` has: the findings, and a lane for each client.
+// The parts that only a report of `trialog chaos` has: the findings, and the application's lanes.
 
 function showFindings(paragraphs, injected) {
   const failures = run.findings.filter(finding => !finding.allowed);
@@ -70,6 +70,27 @@ function goToFinding({ partition, at, fault }) {
   setWindow(from, Math.max(end, at) + 3 * SECOND - from);
   const position = list.events.findIndex(event => event.at === start && event.type === 'fault');
   setTime(start, position < 0 ? undefined : position);
+}
+
+function drawApplication(chart) {
+  drawClientFaults(chart, 'Application');
+  for (const lane of run.calls) drawCalls(chart, lane);
+  for (const client of run.clients) drawClient(chart, client);
+}
+
+/** Of the calls that begin in one place it draws the first. Those that have met a fault lie on top. */
+function drawCalls(chart, { name, calls }) {
+  chart.lane(name);
+  chart.y += BAR;
+  const visible = calls.filter(({ from, to }) => to >= chart.from && from <= chart.to);
+  let free = 0;
+  for (const { from, to, label, text } of visible.filter(call => !call.isHit)) {
+    if (chart.x(from) < free) continue;
+    chart.bar(from, to, ['leader', text, label ?? '']);
+    free = chart.x(from) + 3;
+  }
+  for (const { from, to, label, text } of visible.filter(call => call.isHit)) chart.bar(from, to, ['bad', text, label ?? '']);
+  chart.y += BAR + 5;
 }
 
 function drawClient(chart, { name, activity }) {

@@ -125,6 +125,7 @@ class Chart {
 }
 
 function drawLanes(chart, subject) {
+  if (run.clients) drawApplication(chart);
   if (subject.membership.length) drawGroup(chart, subject.membership);
   if (subject.metadata.length) {
     chart.lane('Metadata');
@@ -143,11 +144,13 @@ function drawLanes(chart, subject) {
     chart.faults(id, 'faults');
     chart.y += 2;
   }
-  if (faults.some(fault => fault.node === 0 && fault.until >= chart.from && fault.at <= chart.to)) {
-    chart.lane('Clients');
-    chart.faults(0, '');
-  }
-  for (const client of run.clients ?? []) drawClient(chart, client);
+  if (!run.clients) drawClientFaults(chart, 'Clients');
+}
+
+function drawClientFaults(chart, name) {
+  if (!faults.some(fault => fault.node === 0 && fault.until >= chart.from && fault.at <= chart.to)) return;
+  chart.lane(name);
+  chart.faults(0, '');
 }
 
 function drawGroup(chart, membership) {

@@ -23,7 +23,7 @@ const groups = distinct(ofType('group').map(event => event.group)).filter(Boolea
 /** Faults with the time when their effect ends: after their duration, or when the world repairs them. */
 const faults = ofType('fault').filter(event => event.change.action !== 'end').map(event => {
   const duration = event.change.fault?.startsWith('lasting-') ? Infinity : event.change.duration_ns ?? 0;
-  const repair = duration && changes.find(({ index, node, change }) =>
+  const repair = duration && !event.change.fault?.startsWith('instance-') && changes.find(({ index, node, change }) =>
     index > event.index && (change.phase === 'heal' || (change.action === 'end' && node === event.node)));
   return { ...event, until: Math.min(event.at + duration, repair ? repair.at : Infinity) };
 });
