@@ -87,11 +87,8 @@ impl Calls {
             call.excerpt.extend(head(EXCERPT_BYTES_MAX));
         }
         if call.dependency.is_some() {
-            // The last words are the body of an HTTP request, or the parameters of a statement.
-            let words = head(SEARCHED_BYTES_MAX)
-                .rsplit(|byte| !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_'))
-                .filter(|word| word.iter().any(u8::is_ascii_digit));
-            call.ids.extend(words.take(IDS_MAX).map(Id::of));
+            let ids = possible_ids(head(SEARCHED_BYTES_MAX));
+            call.ids.extend(ids.take(IDS_MAX).map(Id::of));
         }
         if call.bytes == 0 {
             call.first_bytes = len as u64;
@@ -144,5 +141,29 @@ impl Call {
             0 => outcome.to_owned(),
             time => format!("held for {}; {outcome}", crate::report::seconds(time)),
         }
+    }
+}
+
+/// The words with a digit. The last come first: they are the body of an HTTP request, or the
+/// parameters of a statement. Neither the placeholder `$1` nor `HTTP/1.1` has the id 1.
+fn possible_ids(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let words = text.rsplit(|byte| !byte.is_ascii_alphanumeric() && !b"-_.$".contains(byte));
+    let words = words.filter_map(|word| match word {
+        [b'$', rest @ ..] if rest.iter().all(u8::is_ascii_digit) => None,
+        // In a binary protocol, `$` is the length of a UUID.
+        [b'$', rest @ ..] => Some(rest),
+        _ => Some(word),
+    });
+    words.filter(|word| word.iter().any(u8::is_ascii_digit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_placeholder_or_a_version_is_no_id() {
+        let ids = Vec::from_iter(possible_ids(b"HTTP/1.1 values ($1, 17) \0$9f-2c\0"));
+        assert_eq!(ids, [&b"9f-2c"[..], b"17", b"1.1"]);
     }
 }
