@@ -121,11 +121,12 @@ install_packaging() {
   done
 }
 
-install_pytest() {
-  local venv=.cache/packages requirements=tests/packages/requirements.txt
-  cmp -s $requirements $venv/requirements.txt && return
-  python3 -m venv --clear $venv && $venv/bin/pip install -q --disable-pip-version-check --no-compile -r $requirements && cp $requirements $venv ||
-    missing[pytest]="the Python packages of $requirements did not install"
+install_pytest() { venv pytest .cache/packages tests/packages/requirements.txt --no-compile; }
+
+# The server, and the clients of sim/examples/chaos/dependencies.
+install_postgresql() {
+  debian postgresql postgresql curl
+  venv postgresql .cache/postgresql sim/examples/chaos/dependencies/python/requirements.txt
 }
 
 install_namespaces() {
@@ -173,6 +174,13 @@ debian() {
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${absent[@]}" && return
   fi
   missing[$tool]="$tool is missing: install the Debian packages ${absent[*]}"
+}
+
+# venv TOOL DIRECTORY REQUIREMENTS [PIP_OPTION…]: installs a file of Python packages, if it has changed.
+venv() {
+  cmp -s "$3" "$2/requirements.txt" && return
+  python3 -m venv --clear "$2" && "$2/bin/pip" install -q --disable-pip-version-check -r "$3" "${@:4}" && cp "$3" "$2" ||
+    missing[$1]="the Python packages of $3 did not install"
 }
 
 # conda TOOL PROGRAM PACKAGE…: installs packages of conda-forge into .cache/TOOL.

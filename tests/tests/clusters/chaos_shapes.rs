@@ -27,7 +27,7 @@ const SHAPES: [(&str, &str, &str); 16] = [
 ];
 
 /// The exit code and all output of a shell command.
-fn shell(home: &Path, text: &str) -> (Option<i32>, String) {
+pub(super) fn shell(home: &Path, text: &str) -> (Option<i32>, String) {
     let script = format!(
         "mkdir -p bin; ln -sf \"$0\" bin/trialog; PATH=$PWD/bin:$1/.cache/python/bin:$PATH\n{text}"
     );

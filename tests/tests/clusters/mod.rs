@@ -2,6 +2,7 @@
 
 mod chaos;
 mod chaos_dependencies;
+mod chaos_services;
 mod chaos_shapes;
 mod chaos_test_api;
 mod cli;
