@@ -59,20 +59,20 @@ fn reports_with_tabs_keep_their_text() {
     let later = text.replace('\n', "\tlater\n") + "later\t1\n";
     assert_eq!(Report::decode(&later), Some(report));
 
-    let text = "75\t/a\t/j/a\n0\t/b\t/b\nfull-journal\t/j/a\n";
+    let text = "75\t/a\t/j\n0\t/b\t/b\nfull-journal\t/j\n";
     let report: disk::DiskReport = golden(4, "trialog.disk.report", text);
     assert_fields(
         report,
-        r#"path: "/a", journal_path: "/j/a", saturated_percent: 75, is_journal_full: true"#,
+        r#"path: "/a", journal_path: "/j", saturated_percent: 75, is_journal_full: true"#,
     );
 
     let text = "trialog.stray.report\ntotal\tearlier\t1\t2\t/a\ntotal\tkept\t1\t0\t/a\n\
-        total\trepairing\t1\t0\t/a\nrepair\tt-0\t3\twhy\nstray\tpending\t00ff\t4\t/a/t-0\t\n";
+        total\trepairing\t1\t0\t/a\nrepair\tt-0\t3\twhy\nstray\tpending\t00ff\t4\t/t-0\t\n";
     let report: stray::StrayReport = golden(4, "trialog.stray.report", text);
     assert_fields(&report, "class: Earlier, count: 1, bytes: 2");
     assert_fields(
         &report,
-        r#"class: Pending, id: "00ff", bytes: 4, path: "/a/t-0""#,
+        r#"class: Pending, id: "00ff", bytes: 4, path: "/t-0""#,
     );
 }
 

@@ -40,7 +40,7 @@ fn format() {
 /// The licences and the bans of `.deny.toml`.
 #[test]
 #[ignore = "needs deny"]
-fn dependencies() {
+fn licences() {
     check("cargo deny --locked check licenses bans sources");
 }
 
