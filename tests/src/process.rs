@@ -103,6 +103,8 @@ impl Process {
         let reopen = |file: &NamedTempFile| file.reopen().expect("the output file").into();
         command.stdout(out.unwrap_or_else(|| reopen(&stdout)));
         command.stderr(err.unwrap_or_else(|| reopen(&stderr)));
+        // A simulation of the tests also fails on a suspicion.
+        command.env("TRIALOG_SIM_STRICT", "1");
         let child = command
             .spawn()
             .unwrap_or_else(|error| panic!("{command:?}: {error}"));

@@ -385,7 +385,7 @@ impl<T> Session<T> {
                 Ok(None) => return,
                 Err(error) => {
                     cx.violate(
-                        Invariant::Protocol,
+                        Invariant::Protocol.graded(Grade::Harm),
                         format!("client {} got an invalid frame: {error}", cx.me),
                     );
                     return;
@@ -398,7 +398,7 @@ impl<T> Session<T> {
         let correlation = wire::response_correlation_id(&frame).ok();
         let Some(first) = self.in_flight.pop_front() else {
             cx.violate(
-                Invariant::Protocol,
+                Invariant::Protocol.graded(Grade::Harm),
                 format!(
                     "client {} got a response without a request, with the correlation id {}",
                     cx.me,
@@ -409,7 +409,7 @@ impl<T> Session<T> {
         };
         if correlation != Some(first.correlation) {
             cx.violate(
-                Invariant::Protocol,
+                Invariant::Protocol.graded(Grade::Harm),
                 format!(
                     "client {} got the response to request {} before the one to {}",
                     cx.me,

@@ -13,7 +13,7 @@ mod shrink;
 use std::collections::BTreeMap;
 
 use trialog_base::mark::MarkId as Mark;
-use trialog_sim_base::{Findings, Strictness, Subject, Verdict, Violation};
+use trialog_sim_base::{Findings, Grade, Strictness, Subject, Verdict, Violation};
 
 pub use chunks::{chunk_limits, drawn_sizes};
 pub use plan::{ActionSet, Plan, enabled_actions};
@@ -77,9 +77,18 @@ impl Report {
 pub type Checked<T = ()> = Result<T, (Invariant, String)>;
 
 /// The findings of a run that has ended with `outcome` at the simulated time `at`.
+///
+/// A small world compares its component with a reference model, such as in what a request deletes
+/// or reports as synced. So a violation of the protocol is an unsafe state here.
 #[must_use]
 pub fn findings(strictness: Strictness, outcome: Checked, at: u64) -> Findings {
-    let violation = |(invariant, message)| Violation::new(invariant, at, Subject::World, message);
+    let violation = |(invariant, message): (Invariant, String)| {
+        let rule = match invariant {
+            Invariant::Protocol => invariant.graded(Grade::UnsafeState),
+            _ => invariant.into(),
+        };
+        Violation::new(rule, at, Subject::World, message)
+    };
     Findings::of(strictness, outcome.err().map(violation))
 }
 

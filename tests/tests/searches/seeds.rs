@@ -27,6 +27,7 @@ const MARKS_OF_SCENARIOS: [(&str, &str); 2] = [
 
 fn trialog(arguments: &[&str]) -> Output {
     Command::new(binary())
+        .env("TRIALOG_SIM_STRICT", "1")
         .args(arguments)
         .output()
         .expect("the binary runs")
@@ -56,6 +57,7 @@ fn logged(file: &str, arguments: &[&str]) -> Output {
     fs::create_dir_all(&logs).expect("a directory for logs");
     let path = logs.join(file);
     let mut output = Command::new(binary())
+        .env("TRIALOG_SIM_STRICT", "1")
         .args(arguments)
         .arg("--json")
         .stdout(File::create(&path).expect("a log file"))

@@ -6,7 +6,7 @@ use trialog_base::io::{CloseReason, Effect, Input};
 use trialog_core::node::MemoryUse;
 use trialog_sim_base::choice::Subsystem;
 use trialog_sim_base::net::MachineId;
-use trialog_sim_base::{Invariant, Subject};
+use trialog_sim_base::{Grade, Invariant, Subject};
 use trialog_sim_client::api_probe::{Probe, TAG, Target};
 use trialog_sim_env::{Actor, Hook, Signal, Stage};
 use trialog_wire::ids::{ConnId, ListenerId};
@@ -173,7 +173,7 @@ impl ApiProbes {
         if let Err(why) = probe.check_effect(node) {
             env.host.checker.violate_of(
                 Subject::Node(machine),
-                Invariant::Protocol,
+                Invariant::Protocol.graded(Grade::UnsafeState),
                 failure(machine, probe, &why),
             );
         }

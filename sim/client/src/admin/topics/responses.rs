@@ -1,10 +1,10 @@
 //! Checks the response to each admin task, and completes or retries the task.
 
 use bytes::Bytes;
-use trialog_sim_base::Invariant;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::ids::{TopicNo, TopicPartition};
 use trialog_sim_base::names::topic_number;
+use trialog_sim_base::{Grade, Invariant};
 use trialog_sim_model::exemptions::Exemption;
 use trialog_wire::wire::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest,
@@ -152,7 +152,7 @@ impl Topics {
                     Some(result) if result.error_code == ErrorCode::NONE => {
                         if result.low_watermark < *offset {
                             cx.violate(
-                                Invariant::Protocol,
+                                Invariant::Protocol.graded(Grade::Harm),
                                 format!("records of {tp} below {offset} were deleted, and the log begins at {}", result.low_watermark),
                             );
                         }

@@ -1,6 +1,6 @@
 //! Checks DeleteRecords with offsets around the high watermark, which stands still in a fork.
 
-use trialog_sim_base::Invariant;
+use trialog_sim_base::{Grade, Invariant};
 use trialog_sim_check::message::{Schema, Value};
 use trialog_wire::wire::{ApiKey, ErrorCode};
 
@@ -88,5 +88,5 @@ pub(super) fn check(series: &mut Series) -> Result<(), Stop> {
     };
     is_right
         .then_some(())
-        .ok_or_else(|| Some((Invariant::Protocol, message())))
+        .ok_or_else(|| Some((Invariant::Protocol.graded(Grade::UnsafeState), message())))
 }

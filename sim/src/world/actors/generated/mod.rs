@@ -107,10 +107,10 @@ impl GeneratedRequests {
                 .into_iter()
                 .filter(|mutant| after.has_reached(*mutant)),
         );
-        if let Some((invariant, why)) = violation {
+        if let Some((rule, why)) = violation {
             env.host.checker.violate_of(
                 Subject::Node(machine),
-                invariant,
+                rule,
                 format!("a fork of node {} {why}", machine + 1),
             );
         }

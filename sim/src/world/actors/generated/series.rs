@@ -5,6 +5,7 @@ use trialog_coordinator::TraceEvent;
 use trialog_core::node::api_table;
 use trialog_metadata::Image;
 use trialog_sim_base::Invariant;
+use trialog_sim_base::Rule;
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::users::NODE_USER;
 use trialog_sim_check::authorization::{self, Case, Rights, User};
@@ -30,7 +31,7 @@ pub(super) struct Series<'a, 'f> {
 }
 
 /// Ends a series. It has a violation, whose text completes "the node …", unless the fork is merely unusable.
-pub(super) type Stop = Option<(Invariant, String)>;
+pub(super) type Stop = Option<(Rule, String)>;
 
 /// A request and its sender.
 pub(super) struct Call {
@@ -216,7 +217,7 @@ impl Series<'_, '_> {
         checked.map_err(|why| {
             let response = shortened(response.as_ref().unwrap_or(&Value::Null));
             Some((
-                Invariant::Authorization,
+                Invariant::Authorization.into(),
                 format!("{why}: {call}; response {response}"),
             ))
         })
@@ -266,7 +267,7 @@ impl Series<'_, '_> {
         let decode = |api, version, frame| {
             let malformed = || {
                 Some((
-                    Invariant::Protocol,
+                    Invariant::Protocol.into(),
                     format!("sent a malformed response: {call}"),
                 ))
             };
@@ -328,7 +329,7 @@ fn stop(end: End, cause: &str) -> Stop {
     match end {
         End::Unusable => None,
         End::Failed(why) => Some((
-            Invariant::NodeInvariant,
+            Invariant::NodeInvariant.into(),
             format!("failed with {why}, after {cause}"),
         )),
     }
