@@ -10,12 +10,17 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use trialog_base::config::binding::Listen;
 use trialog_base::config::Config;
-use trialog_format::Format;
-use trialog_wire::ids::{DirId, Uuid};
+use trialog_base::config::binding::Listen;
 use trialog_base::io::{Boot, LogDirBoot};
 use trialog_core::node::Node;
+use trialog_format::Format;
+use trialog_net::admission::ConnectionLimits;
+use trialog_net::driver::{self, World};
+use trialog_net::frame_memory::FrameLimits;
+use trialog_net::listen;
+use trialog_tests::memory_disk::{MemoryDisk, Volume};
+use trialog_wire::ids::{DirId, Uuid};
 use trialog_wire::wire::batch::{BatchOptions, RecordToWrite, encode_batch};
 use trialog_wire::wire::create_topics_request::CreatableTopic;
 use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
@@ -24,11 +29,6 @@ use trialog_wire::wire::{
     CreateTopicsRequest, FetchRequest, Parts, ProduceRequest, Request, decode_response,
     request_frame,
 };
-use trialog_net::admission::ConnectionLimits;
-use trialog_net::driver::{self, World};
-use trialog_net::frame_memory::FrameLimits;
-use trialog_net::listen;
-use trialog_tests::memory_disk::{MemoryDisk, Volume};
 
 const SERVER: &str = "10.0.0.1";
 const PORT: u16 = 9092;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::rand::{Rng, thread_rng};
-use trialog_wire::ids::{ConnId, DirId, FileId};
 use trialog_base::io::{
     CloseWhy, Component, DiskDone, DiskOp, Effect, Effects, Halt, Input, Name, Parts, Token, Wake,
 };
 use trialog_base::time::{Instant, Now};
 use trialog_base::work::Job;
 use trialog_net::driver::Machine;
+use trialog_wire::ids::{ConnId, DirId, FileId};
 
 use crate::ledger::{Shared, lock};
 use crate::protocol::{Kind, LIMIT, framed, response_to};
