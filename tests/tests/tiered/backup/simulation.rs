@@ -6,9 +6,23 @@ use trialog_tests::cli::trialog;
 fn seeds_pass_and_planted_bugs_are_found() {
     let outcome = trialog(&["sim", "backup", "--seeds", "1..10"]);
     assert_eq!(outcome.code, 0, "{}", outcome.stdout);
-    let mutants = "ExpireNeededObject,EndPointAtCopiedOffset,KeepSplitCommit,ExpireByWallClock,StopAtCorruptPoint";
+    let mutants = "ExpireNeededObject,EndPointAtCopiedOffset,KeepSplitCommit,StopAtCorruptPoint";
     let outcome = trialog(&["sim", "mutants", "--starts", "1", "--only", mutants]);
     assert_eq!(outcome.code, 0, "{}", outcome.stdout);
+    // A search would run all seeds below this one.
+    let outcome = trialog(&[
+        "sim",
+        "backup",
+        "--seed",
+        "143",
+        "--mutant",
+        "ExpireByWallClock",
+    ]);
+    assert!(
+        outcome.stdout.contains("VIOLATED lost"),
+        "{}",
+        outcome.stdout
+    );
 }
 
 /// A topic has a commit in one cut, loses it in the next, and then lags.
