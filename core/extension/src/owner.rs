@@ -1,11 +1,11 @@
-//! The only reader and writer of leading zeros, which record who has set a number.
+//! The only reader and writer of leading zeros, which record the owner of a number.
 //!
 //! A command may be interrupted and a controller replaced, so the value itself must show whether
 //! they may remove it. Brokers, also Kafka's, ignore the zeros. Never normalize such a number.
 
 use std::fmt::Display;
 
-/// Who has set a replication throttle (KIP-73), or a topic's `min.insync.replicas`.
+/// The owner of a replication throttle (KIP-73), or of a topic's `min.insync.replicas`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     /// An operator or another tool: `3:1` throttles partition 3 on broker 1.

@@ -42,7 +42,7 @@ impl Growth {
     }
 }
 
-/// Who has chosen the cluster's `min.insync.replicas`.
+/// The origin of the cluster's `min.insync.replicas`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// The first controller, whose file had none.

@@ -9,14 +9,14 @@ const BYTES_MAX: usize = 24_000;
 /// No more strays fit, because the line of each has at least 24 bytes.
 pub const STRAYS_MAX: usize = BYTES_MAX / 24;
 
-/// Who deletes a stray. The report lists the strays in this order.
+/// How a stray gets deleted. The report lists the strays in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// An operator: an earlier release or Apache Kafka has set it aside.
+    /// By an operator, because an earlier release or Apache Kafka has set it aside.
     Earlier,
-    /// An operator: it may have the only copy of some records.
+    /// By an operator, because the stray may have records that no replica has.
     Kept,
-    /// The broker, once other replicas have confirmed its records.
+    /// By the broker, once other replicas have confirmed its records.
     Pending,
     /// The same, after its repair.
     Repairing,
