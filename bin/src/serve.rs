@@ -166,7 +166,8 @@ async fn node(serve: Serve) -> Result<(), Failure> {
                 true => "is not formatted",
                 false => "does not exist",
             },
-            // Whatever else is wrong with it is the disk's to find: the node may do without this directory.
+            // The disk layer finds any other fault of the directory: the node may do without this
+            // directory.
             Ok(_) | Err(_) => "",
         };
         if !why.is_empty() {

@@ -32,7 +32,7 @@ const IDLE_ROUND: Duration = Duration::from_millis(250);
 #[allow(missing_docs)]
 pub struct Delivery {
     pub partition: TopicPartition,
-    /// They may include records that are not acquired.
+    /// The batches may include records that are not acquired.
     pub batches: Bytes,
     pub acquired: Vec<AcquiredRecords>,
     /// The caller sets this to the first offset that it has not processed.

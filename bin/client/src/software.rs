@@ -14,9 +14,9 @@ const LEADER_AND_ISR: i16 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Software {
-    /// It says so, as it does from 0.8.0 on.
+    /// The broker reports that it runs Trialog, as it does from 0.8.0 on.
     Trialog,
-    /// It has the APIs and features of Apache Kafka, with KRaft or with ZooKeeper.
+    /// The broker has the APIs and features of Apache Kafka, with KRaft or with ZooKeeper.
     Kafka,
     /// Another implementation of the protocol, or Trialog before 0.8.0.
     Unknown,

@@ -30,7 +30,8 @@ pub fn named(brokers: &BTreeSet<i32>) -> String {
     format!("broker{plural} {}", ids.join(", "))
 }
 
-/// What to do if `brokers` do not return. Where that is not enough, the command names the drain.
+/// What to do if `brokers` do not return. Where unregistering is not enough,
+/// `trialog cluster unregister` names the drain to run.
 pub fn way_out(brokers: &BTreeSet<i32>) -> String {
     let commands = brokers
         .iter()

@@ -409,8 +409,8 @@ pub fn is_simulation(what: &str) -> bool {
 /// The file that marks the directory of a chaos run.
 pub(crate) const CHAOS_INDEX: &str = "run.json";
 
-/// The plan in a directory that `--out` made, or else the path itself. The plan of a chaos run is
-/// none for the simulator.
+/// The plan in a directory that `--out` made, or else the path itself. The `plan.json` of a chaos
+/// run is not a plan for the simulator.
 pub fn plan_path(what: &str) -> PathBuf {
     Some(Path::new(what).join("plan.json"))
         .filter(|path| path.is_file() && !path.with_file_name(CHAOS_INDEX).is_file())

@@ -30,7 +30,7 @@ pub struct Strict {
 }
 
 impl Strict {
-    /// Its value.
+    /// The strictness that the flag selects.
     pub fn strictness(self) -> Strictness {
         Strictness::of_flag(self.strict)
     }
@@ -41,7 +41,7 @@ impl Strict {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ViolationRecord {
     pub invariant: String,
-    /// Only the violations of simulated invariants have one.
+    /// Only the violations of simulated invariants have a grade.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grade: Option<Grade>,
     pub at_ms: u64,

@@ -48,7 +48,8 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// Its seeds in an inclusive range. After the first, they end when `time_limit` has passed.
+    /// The shard's seeds in an inclusive range. Once `time_limit` has passed, no further seed
+    /// follows the first.
     pub fn seeds(
         self,
         [first, last]: [u64; 2],

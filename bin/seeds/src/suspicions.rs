@@ -14,9 +14,9 @@ pub struct Suspicions(BTreeMap<Cause, Group>);
 
 #[derive(Serialize)]
 struct Group {
-    /// In how many seeds it was the first suspicion.
+    /// The number of seeds whose first suspicion was of this rule.
     count: usize,
-    /// The one at the earliest simulated time, which is the quickest to replay.
+    /// The suspicion at the earliest simulated time, which is the quickest to replay.
     earliest: ViolationRecord,
 }
 

@@ -109,7 +109,8 @@ fn unbreakable_parts(text: &str, width: usize) -> Vec<String> {
     parts
 }
 
-/// `word` in as few parts as `width` allows. No two of them fit on a line, so no space gets between them.
+/// Splits `word` into as few parts as `width` allows. No two adjacent parts fit on one line, so no
+/// space gets between them.
 fn broken_list(word: &str, width: usize) -> Vec<String> {
     let mut parts: Vec<String> = Vec::new();
     for item in word.split_inclusive(',') {

@@ -21,7 +21,7 @@ const STABLE_VERSION: i16 = 7;
 /// What to do about the offsets of a transaction that is not complete (KIP-447).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Pending {
-    /// Return the earlier ones.
+    /// Return the earlier committed offsets.
     Ignore,
     Await,
 }

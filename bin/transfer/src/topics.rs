@@ -73,8 +73,9 @@ pub fn read_shapes(client: &mut Client, is_selected: &dyn Fn(&str) -> bool) -> R
     Ok(listing)
 }
 
-/// Adds those of the topics `names` to the problems that are not deleted. A listing omits a topic
-/// that the user may not describe, and only a request by name tells the two apart.
+/// Adds each topic among `names` to the problems of `listing`, unless the topic is deleted. A
+/// listing omits a topic that the user may not describe, and only a request by name distinguishes a
+/// hidden topic from a deleted topic.
 pub fn add_hidden(client: &mut Client, names: &[Str], listing: &mut Listing) -> Result<()> {
     if names.is_empty() {
         return Ok(());

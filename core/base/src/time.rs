@@ -65,7 +65,7 @@ pub struct ExpiryTime {
     earliest_ms: i64,
     /// The latest plausible present.
     latest_ms: i64,
-    /// For how long that has advanced without a step.
+    /// For how long `latest_ms` has advanced without a step.
     steady_ms: i64,
 }
 

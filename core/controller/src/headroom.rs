@@ -51,7 +51,8 @@ impl Headroom {
     }
 }
 
-/// Whether the limit applies to a topic. The brokers need their own for what exists already.
+/// Whether the limit applies to a topic. Internal topics are exempt, because the brokers need them
+/// to serve the topics that exist already.
 #[must_use]
 pub fn is_limited(topic: &str) -> bool {
     !is_internal_topic(topic) && topic != tiering::METADATA_TOPIC

@@ -95,7 +95,7 @@ pub struct Coordinator<M: Machine> {
     requested_log_starts: BTreeSet<(Uuid, i32)>,
     /// `None` while the state is below its limit.
     full: Option<Full>,
-    /// Those at that limit.
+    /// The rejections at the limit of the state.
     rejections: Rejections,
     /// The number of random ids generated so far.
     ids_generated: u64,
@@ -194,8 +194,8 @@ impl<M: Machine> Coordinator<M> {
         self.submit_with(cx, world, target, context, request, Submitter::default());
     }
 
-    /// The same for a client's request. If it meets a limit on the number of ids, the caller must
-    /// report the returned decision.
+    /// As `submit`, but for a client's request. If the request meets a limit on the number of ids,
+    /// the caller must report the returned decision.
     pub fn submit_with(
         &mut self,
         cx: &mut Cx,

@@ -48,8 +48,8 @@ impl RebindMode {
 pub struct RebindRequest {
     /// The broker that has the store.
     pub broker: i32,
-    /// Becomes the id of the store. It has six bytes of the deadline, one of the mode, and nine
-    /// random ones.
+    /// Becomes the id of the store. Six of its bytes hold the deadline, one holds the mode, and
+    /// nine are random.
     pub id: Uuid,
 }
 

@@ -48,7 +48,7 @@ pub enum StateKey<'a> {
     SavedMinIsr(Uuid),
     /// The brokers that have not run since they got the replicas of a topic.
     Unstarted(Uuid),
-    /// A later release has stored it. This is the end of its name.
+    /// A key that a later release has stored. The text is the end of the property's name.
     Unknown(&'a str),
 }
 
@@ -148,7 +148,7 @@ impl Suspension {
 }
 
 /// Whether the cluster's `properties` mark `topic` as being imported. Every Produce calls this, so
-/// it allocates only if some topic is.
+/// it allocates only if some topic is being imported.
 #[must_use]
 pub fn is_importing(properties: &BTreeMap<String, String>, topic: &str) -> bool {
     let mut later = properties.range::<str, _>((Included(IMPORT), Unbounded));

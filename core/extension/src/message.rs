@@ -12,7 +12,8 @@ pub const UNKNOWN_EPOCH_END: Offset = Offset(i64::MAX);
 
 /// With an empty ISR, this `leader_recovery_state` requests a new leader epoch.
 const RECOVERING: i8 = 1;
-/// The nonce of a stamp follows it. No topic has a colon in its name.
+/// The start of the topic name in a stamp, which the stamp's nonce follows. No topic has a colon in
+/// its name.
 const STAMP_TOPIC: &str = "__trialog_store:";
 /// The tag of [`Ages`] in a partition of a Fetch response. Kafka counts its tags from 0, and
 /// only Trialog's followers get this one.

@@ -65,7 +65,8 @@ impl Origin {
         }
     }
 
-    /// The origin of the stored `minimum`. If `text` names another one, an operator has changed it.
+    /// The origin of the stored `minimum`. If `text` names another minimum, an operator has changed
+    /// the property.
     #[must_use]
     pub fn decode(text: &str, minimum: i64) -> Origin {
         let mut origins = [Origin::Default, Origin::File].into_iter();

@@ -40,8 +40,8 @@ fn encode(header: &BatchHeader) -> [u8; HEADER_LEN] {
     bytes
 }
 
-/// The difference of two CRCs after `bytes` equal bytes were added to both: it is multiplied by
-/// x^8 for each.
+/// The difference of two CRCs after `bytes` equal bytes were added to both inputs: each byte
+/// multiplies the difference by x^8.
 fn shift(mut difference: u32, mut bytes: usize) -> u32 {
     let mut factor = X_TO_THE_8;
     while bytes > 0 {

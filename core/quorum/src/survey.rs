@@ -100,7 +100,8 @@ impl Quorum {
     }
 
     /// A new voter whose log does not list it yet starts no election either, so a removed voter has
-    /// no reason to report to its survey. It sends those pre-votes when a candidate needs its vote.
+    /// no reason to report to its survey. The new voter therefore sends the pre-votes that request
+    /// reports when a candidate needs its vote.
     pub(super) fn request_reports<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,

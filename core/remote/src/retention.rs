@@ -18,7 +18,7 @@ use crate::instrumentation::Mutant;
 use crate::segment::Segment;
 
 /// The start after the offsets in `range` that are known to be deleted. A start is too low if a
-/// former leader's was not replicated, or if its checkpoint is outdated or damaged.
+/// former leader's start was not replicated, or if its checkpoint is outdated or damaged.
 ///
 /// An offset without a copy proves nothing, because the catalog may be outdated or may have lost
 /// records. It takes a recorded deletion, or leader epochs that were trimmed.
@@ -113,7 +113,8 @@ fn expired_by_age(
     end
 }
 
-/// The end of the last segment that at least `limit` bytes follow. One that overlaps bytes which are counted already counts as empty.
+/// The end of the last segment that at least `limit` bytes follow. A segment that overlaps bytes
+/// which are counted already counts as empty.
 pub fn expired_by_size(
     chain: &[(&Segment, Range<Offset>)],
     (mut counted_from, mut bytes): (Offset, u64),

@@ -53,7 +53,7 @@ pub enum Key {
 
 /// The reason why an operation is asked to try to complete.
 pub enum Progress<'a> {
-    /// One of its keys has fired.
+    /// One of the operation's keys has fired.
     Reached(Key),
     /// A partition has lost the appends from this offset on, for the given reason. The watches on them have ended.
     AppendsLost(LogId, Offset, &'a str),
@@ -69,13 +69,13 @@ pub enum Progress<'a> {
     Verified(&'a Rejections),
     /// The controller has resigned, so [`Key::Metadata`] may be reached without the expected records.
     Resigned,
-    /// It has waited for the memory of its response, and has its turn now.
+    /// The operation has waited for the memory of its response, and is next in line now.
     Memory,
 }
 
 /// A request that waits. It is plain data, so a node can be cloned.
 pub trait DelayedOperation: Any + Debug + Send + CloneOperation {
-    /// Lists the keys that it watches now.
+    /// Lists the keys that the operation watches now.
     fn for_each_key(&self, _visit: &mut dyn FnMut(Key)) {}
 
     /// Records `progress`. True if the wait is over.
@@ -259,7 +259,7 @@ impl DelayedOperations {
         progress: fn(Key) -> Progress<'static>,
     ) {
         for (key, id) in self.watchers_of(keys).collect::<Vec<_>>() {
-            // An earlier watcher may have completed this one, or moved it to its next stage.
+            // An earlier watcher may have completed this operation, or moved it to its next stage.
             if self.watchers.contains(&(key, id)) {
                 self.notify(cx, env, id, progress(key));
             }

@@ -19,7 +19,7 @@ pub enum AccessCheck {
     /// The file omits no access control of another broker, or the node is already running.
     #[default]
     Clear,
-    /// It omits one, but the metadata may be outdated.
+    /// The file omits an access control of another broker, but the metadata may be outdated.
     AwaitingMetadata,
     /// By `until`, the controller of `epoch` has fenced the brokers that are dead.
     AwaitingSessions { until: Instant, epoch: LeaderEpoch },

@@ -61,16 +61,17 @@ pub(super) enum Disk {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Availability {
-    /// It serves from its log directory.
+    /// The replica serves from its log directory.
     Available,
-    /// It serves, and can switch to its copy in the log directory with this index.
+    /// The replica serves, and can switch to its copy in the log directory with this index.
     Moving(usize),
     Unavailable(Reason),
-    /// It has a fault, but no other broker has a replica that could lead. Nothing is reported.
+    /// The replica has a fault, but no other broker has a replica that could lead. Nothing is
+    /// reported.
     Irreplaceable,
     /// The heartbeat reports a failed directory, for all of its replicas.
     DirectoryFailed,
-    /// Its log is opening or closed, or the broker has registered no log directories.
+    /// The replica's log is opening or closed, or the broker has registered no log directories.
     Undecided,
 }
 
@@ -82,17 +83,18 @@ pub(super) enum Reason {
     Hole,
     /// The log replaces a damaged one, and has not caught up.
     Incomplete,
-    /// Self-healing must cancel the move that adds it.
+    /// Self-healing must cancel the move that adds the replica.
     Declined,
-    /// That is the only way to hand the leadership to an eligible leader replica.
+    /// Reporting the replica as lost is the only way to hand the leadership to an eligible leader
+    /// replica.
     HandingOver,
-    /// The log has a corrupt batch, and the ISR keeps its minimum without it.
+    /// The log has a corrupt batch, and the ISR keeps its minimum without the replica.
     Corrupt,
     /// Consumers need a corrupt batch, which another replica can serve.
     Unreadable,
-    /// Its disk is full or has stalled, and the ISR keeps its minimum without it.
+    /// The disk is full or has stalled, and the ISR keeps its minimum without the replica.
     Unwritable,
-    /// Its stalled disk blocks the reads of the followers too.
+    /// The replica's stalled disk blocks the reads of the followers too.
     ReadsBlocked,
 }
 
@@ -315,12 +317,12 @@ fn reason_on_disk(
 }
 
 /// A lost replica is not eligible to lead. So it leaves only an ISR that still meets
-/// `min.insync.replicas` without it, and it returns if the partition has no leader or its ISR is too
-/// small after all. One outside the ISR leaves too: the high watermark waits for it once it has
-/// caught up.
+/// `min.insync.replicas` without it, and it returns if the partition has no leader or its ISR is
+/// too small after all. A replica outside the ISR leaves too: the high watermark waits for it once
+/// it has caught up.
 ///
-/// Followers whose disks fill together leave the ISR together, and would do so over and over. So one
-/// that `has_returned` leaves only by lagging, which keeps it eligible to lead.
+/// Followers whose disks fill together leave the ISR together, and would do so over and over. So a
+/// follower that `has_returned` leaves only by lagging, which keeps it eligible to lead.
 fn can_leave_unwritable(
     replica: &Replica,
     has_returned: bool,

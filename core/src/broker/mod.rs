@@ -105,8 +105,8 @@ impl Broker {
         }
     }
 
-    /// Handles an input for the connection to the controller. That suspects a broker without a
-    /// connection, so a heartbeat follows each close.
+    /// Handles an input for the connection to the controller. The controller suspects a broker
+    /// without a connection, so a heartbeat follows each close.
     pub fn on_peer_input(&mut self, cx: &mut Cx, config: &Config, input: PeerInput) {
         if matches!(input, PeerInput::Closed(_)) && config.trialog_fast_failover_enable() {
             self.lifecycle.expedite(cx.now.mono);

@@ -30,7 +30,7 @@ pub struct PeerFiles {
     /// An omission with [`Remedy::Exit`], compared with the brokers that are unfenced.
     unenforced: Option<Omission>,
     /// Whether such an omission stops this node's start. A node that is only a controller must also
-    /// differ from another controller: if all of them omit the line, the quorum would end.
+    /// differ from another controller: if all controllers omit the line, the quorum would end.
     is_checked_at_start: bool,
 }
 

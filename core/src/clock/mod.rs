@@ -47,7 +47,7 @@ pub struct Clock {
     pub peers: PeerClocks,
     node: NodeId,
     machine: MachineClocks,
-    /// They change only at the start of a step, so that all of a step sees one time.
+    /// The votes change only at the start of a step, so that all of a step sees one time.
     votes: Votes,
     /// As of the last step.
     verdict: Verdict,

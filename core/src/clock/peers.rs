@@ -67,7 +67,7 @@ struct Broker {
     requested_epoch: Option<i64>,
     /// The last request has neither been answered nor failed.
     is_pending: bool,
-    /// The rounds that have begun since its last response.
+    /// The rounds that have begun since the broker's last response.
     silent_rounds: u32,
 }
 
@@ -75,9 +75,10 @@ struct Broker {
 enum Reading {
     #[default]
     Awaited,
-    /// It has been silent for too long.
+    /// The broker has been silent for too long.
     Lapsed,
-    /// It is Apache Kafka or an earlier release, and gets no request until it registers again.
+    /// The broker runs Apache Kafka or an earlier release, and gets no request until it registers
+    /// again.
     Unsupported,
     Taken {
         requested_at: Instant,
@@ -163,7 +164,7 @@ impl PeerClocks {
             if silence > self.hold && may_lapse {
                 broker.reading = Reading::Lapsed;
             }
-            // Also the length of a silence counts.
+            // The length of a broker's silence also affects the votes.
             self.has_changed |= may_lapse || broker.silent_rounds > 0;
             broker.silent_rounds = broker.silent_rounds.saturating_add(1);
         }
@@ -225,7 +226,7 @@ impl PeerClocks {
                 }
             }
         }
-        // One other clock suffices: if this node's is wrong, that one is right.
+        // One other clock suffices: if this node's clock is wrong, the other clock is right.
         if is_awaited && steady_clocks.is_empty() {
             let mut brokers = self.brokers.iter().flat_map(BTreeMap::values);
             let is_overdue = brokers.any(|broker| broker.silent_rounds > 1);

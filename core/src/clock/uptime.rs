@@ -1,9 +1,9 @@
 //! The monotonic clock without its leaps.
 //!
 //! A bad migration of a virtual machine can move the monotonic clock together with the wall clock.
-//! A broker takes a step every few seconds, so a long gap between two steps is either that or a
-//! pause of the process. Neither counts here. The wall clock then seems to have jumped, and gets the
-//! same distrust as if it had jumped alone.
+//! A broker takes a step every few seconds, so a long gap between two steps is either such a leap
+//! or a pause of the process. Neither counts here. The wall clock then seems to have jumped, and
+//! gets the same distrust as if it had jumped alone.
 
 use std::time::Duration;
 

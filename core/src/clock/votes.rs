@@ -11,14 +11,15 @@ use super::Offset;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Votes {
     expiry: ExpiryLimit,
-    /// It may be this late already: half of all clocks are at or after this one, even if this
-    /// node's is not.
+    /// The present may be this late already: half of all clocks are at or after this clock, even if
+    /// this node's clock is not.
     plausible: Option<Offset>,
-    /// A majority of all clocks is at or after this one, even if this node's is not.
+    /// A majority of all clocks is at or after this clock, even if this node's clock is not.
     earliest: Option<Offset>,
-    /// A majority of all clocks is at or before this one, even if this node's is not.
+    /// A majority of all clocks is at or before this clock, even if this node's clock is not.
     latest: Option<Offset>,
-    /// Half of all clocks are at or before that of this broker.
+    /// The middle clock among the other brokers, and its broker. Half of all clocks are at or
+    /// before this clock.
     middle: Option<(Offset, NodeId)>,
 }
 
@@ -26,11 +27,12 @@ pub(super) struct Votes {
 enum ExpiryLimit {
     /// Other brokers may have clocks, and none has reported yet.
     Awaited,
-    /// The same, for longer than a start takes.
+    /// No other broker has reported its clock for longer than a start takes.
     Overdue,
     /// The node has only its own clock.
     Alone,
-    /// The latest time that a majority has reached, if this node has.
+    /// The latest time that a majority has reached, provided that this node's clock has reached it
+    /// too.
     Majority(Offset),
 }
 
@@ -40,11 +42,11 @@ pub(super) enum Verdict {
     Agrees,
     Ahead(i64),
     Behind(i64),
-    /// It is ahead of this broker's, and neither has a majority.
+    /// The machine's clock is ahead of the given broker's clock, and neither clock has a majority.
     Disputed(i64, NodeId),
-    /// It is behind that of another broker, and neither has a majority.
+    /// The machine's clock is behind another broker's clock, and neither clock has a majority.
     Overtaken(i64),
-    /// It has jumped forward, and no other clock contradicts it.
+    /// The machine's clock has jumped forward, and no other clock contradicts it.
     Jumped(i64),
     /// No other broker has responded since the start.
     Uncompared,
@@ -117,8 +119,9 @@ impl Votes {
         }
     }
 
-    /// The clock for expiry, given the machine's without its recent jumps. It is never ahead of
-    /// that one, which also sets the times of the node's files.
+    /// The clock for expiry. `steady` is the machine's clock without its recent jumps. The result
+    /// is never ahead of `steady`, because the machine's clock also sets the times of the node's
+    /// files.
     pub fn expiry(&self, steady: Offset) -> Option<Offset> {
         match self.expiry {
             ExpiryLimit::Awaited | ExpiryLimit::Overdue => None,
@@ -188,7 +191,7 @@ impl Verdict {
     }
 }
 
-/// In the largest unit of which it has at least two.
+/// Formats a duration in the largest unit that fits into it at least twice.
 fn rounded(ms: i64) -> String {
     let units = [
         (86_400_000, "days"),

@@ -32,8 +32,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub enum Finding {
     /// The requested offset.
     At(Offset),
-    /// A search has found no record below this offset, where the next search can continue. After
-    /// an error, that is where it has begun.
+    /// A search has found no record below this offset, where the next search can continue. After an
+    /// error, this is the offset at which the search has begun.
     NoRecordBelow(Offset),
 }
 
@@ -159,8 +159,8 @@ impl LeaderOffsets {
         &mut self.searches
     }
 
-    /// While queries for expiry are open, further requests wait in the coordinator's set. So they
-    /// cannot pile up behind a slow leader.
+    /// While queries for expiry are open, further requests wait in the coordinator's set. So
+    /// requests cannot pile up behind a slow leader.
     fn takes_log_starts(&self, groups: &Coordinator<Groups>) -> bool {
         groups.has_requested_log_starts()
             && self.for_expiry.is_empty()
@@ -283,7 +283,8 @@ impl Backlog {
         self.unrouted.is_empty() && self.by_leader.is_empty()
     }
 
-    /// Moves a chunk of queries to their leaders' queues. Those without a leader fail.
+    /// Moves a chunk of queries to their leaders' queues. Queries for a partition without a leader
+    /// fail.
     fn route(&mut self, cx: &Cx, image: &Image) {
         if self.unrouted.is_empty() {
             return;

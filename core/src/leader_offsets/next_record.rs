@@ -43,7 +43,7 @@ pub struct Searches {
 struct Search {
     leader: NodeId,
     from: Offset,
-    /// The producer and first offset of each aborted transaction among its batches.
+    /// The producer and first offset of each aborted transaction among the batches that were read.
     aborted: Vec<(ProducerId, Offset)>,
 }
 
@@ -118,7 +118,7 @@ impl Searches {
         }
     }
 
-    /// Takes the result of that search's disk read.
+    /// Takes the result of the disk read that `read` has started.
     pub fn on_read(&mut self, cx: &mut Cx, logs: &LocalLogs, outcome: Result<Records, ReadError>) {
         let (log, from) = self.reading.take().expect("a result has a read");
         match outcome {

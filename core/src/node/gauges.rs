@@ -78,7 +78,8 @@ pub struct Gauges {
     pub offsets: Vec<OffsetGauges>,
     /// Share groups.
     pub share: ShareGauges,
-    /// The rows of `offsets` without a commit. One that arrives during the scan must not add another.
+    /// The rows of `offsets` without a commit. A commit that arrives during the scan must not add a
+    /// second row.
     uncommitted: BTreeSet<OffsetKey>,
 }
 
@@ -114,13 +115,13 @@ pub struct Totals {
     pub imbalanced_partitions: usize,
     /// Replicas assigned to this broker.
     pub replicas: usize,
-    /// Those whose log is corrupt, missing or in a failed directory.
+    /// Assigned replicas whose log is corrupt, missing or in a failed directory.
     pub offline_replicas: usize,
-    /// Those that replace a corrupt log and have not caught up.
+    /// Assigned replicas that replace a corrupt log and have not caught up.
     pub repairing_replicas: usize,
-    /// Those that are moving to another log directory.
+    /// Assigned replicas that are moving to another log directory.
     pub moving_replicas: usize,
-    /// Those whose last cleaning pass failed.
+    /// Assigned replicas whose last cleaning pass failed.
     pub uncleanable_replicas: usize,
     /// Replicas that have a corrupt batch or a hole, and are not being repaired yet.
     pub damaged_replicas: usize,
@@ -130,9 +131,9 @@ pub struct Totals {
     pub unserved_partitions: usize,
     /// Partitions that this broker leads and serves.
     pub leaders: usize,
-    /// Those with a replica outside the ISR.
+    /// Partitions among `leaders` with a replica outside the ISR.
     pub under_replicated: usize,
-    /// Those with fewer in-sync replicas than `min.insync.replicas`.
+    /// Partitions among `leaders` with fewer in-sync replicas than `min.insync.replicas`.
     pub under_min_isr: usize,
     /// Topics, replicas, groups and offsets that got no row because of a limit.
     pub omitted_rows: usize,

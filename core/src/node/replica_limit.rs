@@ -8,7 +8,7 @@ use trialog_base::io::Cx;
 use super::Node;
 
 impl Node {
-    /// What counts towards the limit, and its value.
+    /// The usage that counts towards the limit, and the value of the limit.
     pub(crate) fn replica_usage(&self) -> (usize, usize) {
         let used = usage(self.partitions.len(), self.image.topics.len());
         (used, self.config.limit(Limit::Replicas))

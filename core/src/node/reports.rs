@@ -134,8 +134,9 @@ impl Node {
 }
 
 impl Query<'_> {
-    /// A request that has become one for a report by losing its denied resources was checked only
-    /// for DescribeConfigs, which does not imply Describe.
+    /// Whether the client has the right that the report needs. A request may name only a report
+    /// once its denied resources are removed. Such a request was checked only for DescribeConfigs,
+    /// which does not imply Describe.
     fn is_allowed(self, spec: Spec) -> bool {
         match (spec.right, spec.subject) {
             (Right::None | Right::DescribeConfigs, _) => true,

@@ -28,9 +28,9 @@ pub(super) struct Task {
 /// The work of a task.
 #[derive(Clone, Copy)]
 pub(super) enum Run {
-    /// Does all of it.
+    /// Does all the work.
     Once(fn(&mut Node, &mut Cx)),
-    /// Does a bounded part of it, and returns true if the task must run again.
+    /// Does a bounded part of the work, and returns true if the task must run again.
     Repeat(fn(&mut Node, &mut Cx) -> bool),
 }
 
@@ -50,11 +50,11 @@ impl Run {
 /// The share of a step that a task may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Class {
-    /// It may run in every round.
+    /// The task may run in every round.
     Short,
     /// Long work. Once one of these tasks has done a chunk, all of them wait for the next step.
     Chunked,
-    /// It runs at most once, after the last round.
+    /// The task runs at most once, after the last round.
     Final,
 }
 
@@ -111,7 +111,8 @@ pub(super) const TASKS: [Task; 35] = [
         timer: |node| node.partitions.next_verification(),
         ..SHORT
     },
-    // It never waits for a chunk: a coordinator must not write with the state of an earlier leader epoch.
+    // This task never waits for a chunk: a coordinator must not write with the state of an earlier
+    // leader epoch.
     Task {
         name: "coordinator assignment",
         triggers: &[Loading],
@@ -126,7 +127,7 @@ pub(super) const TASKS: [Task; 35] = [
         on_timer: Node::expire_broker_sessions,
         ..CHUNKED
     },
-    // It precedes the next task, which must not make a node ready that has to wait.
+    // This task precedes the next task, which must not make a node ready that has to wait.
     Task {
         name: "files of other brokers",
         triggers: &[Quorum, Controller, Metadata, Phase],
@@ -135,7 +136,8 @@ pub(super) const TASKS: [Task; 35] = [
         on_timer: Node::count_absences,
         ..SHORT
     },
-    // It does no long work, but waits with the chunks above: the broker reports its state only when its partitions reflect the metadata.
+    // This task does no long work, but waits with the chunks above: the broker reports its state
+    // only when its partitions reflect the metadata.
     Task {
         name: "registration, heartbeats and readiness",
         triggers: &[

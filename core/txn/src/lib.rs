@@ -96,7 +96,7 @@ pub enum Write {
     Add {
         /// The sender.
         producer: Producer,
-        /// They exist in the metadata image.
+        /// The partitions to add, all of which exist in the metadata image.
         partitions: BTreeSet<TopicPartition>,
         /// True if a broker adds them for a producer of transaction version 2.
         bumps_epoch: bool,

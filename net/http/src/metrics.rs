@@ -85,7 +85,7 @@ async fn respond_for_command(path: String, render: Render) -> Response {
     if path != "/metrics" {
         return text(StatusCode::NOT_FOUND, "not found; try /metrics\n");
     }
-    // It may wait for a lock, which must not stop the timeouts of the connections.
+    // `render` may wait for a lock, which must not stop the timeouts of the connections.
     match tokio::task::spawn_blocking(move || with_end_marker(render())).await {
         Ok(body) => open_metrics(body),
         Err(_) => text(

@@ -25,7 +25,8 @@ use crate::driver::Inspection;
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// A scrape waits this long for the leaders of partitions, and then does without their offsets.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The first pause between two checks for their responses. Each further one is twice as long.
+/// The first pause between two checks for the leaders' responses. Each further pause is twice as
+/// long.
 const LEADER_POLL_MIN: Duration = Duration::from_millis(1);
 const LEADER_POLL_MAX: Duration = Duration::from_millis(50);
 

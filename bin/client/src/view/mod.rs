@@ -29,15 +29,15 @@ pub use names::{
     INTERNAL_TOPICS, denied_topics, hidden_groups, hidden_topics, hidden_transactional_ids,
 };
 
-/// An error names no more topics.
+/// The most topics that an error names.
 const NAMED_MAX: usize = 5;
 
 /// The replicas on which a command's result depends.
 #[derive(Clone, Copy)]
 pub enum Scope {
-    /// All of them.
+    /// All replicas.
     Cluster,
-    /// Those that are assigned to the broker with this id.
+    /// The replicas that are assigned to the broker with this id.
     Broker(i32),
 }
 
@@ -62,8 +62,8 @@ pub fn require_complete(client: &mut Client, scope: Scope) -> Result<()> {
     Err(incomplete(client, &format!("hide {count} of {subject}")))
 }
 
-/// The totals of the hidden topics. If no broker counts them, it fails unless it can rule out that
-/// any has a replica in `scope`. Retries.
+/// The totals of the hidden topics. If no broker counts them, fails unless it can rule out that a
+/// hidden topic has a replica in `scope`. Retries.
 pub fn count_hidden(client: &mut Client, scope: Scope) -> Result<HiddenReport> {
     count_or_rule_out(client, scope).map(Option::unwrap_or_default)
 }
@@ -78,7 +78,8 @@ pub fn rule_out_on_unlisted_brokers(client: &mut Client) -> Result<()> {
     rule_out_by_name(client)
 }
 
-/// `None` if no broker counts the hidden topics, and no listed broker in `scope` has one.
+/// `None` if no broker counts the hidden topics, and no listed broker in `scope` has a replica of a
+/// hidden topic.
 fn count_or_rule_out(client: &mut Client, scope: Scope) -> Result<Option<HiddenReport>> {
     let metadata = client.retry(|client| client.metadata(Some(&[]), false))?;
     let mut brokers = Vec::from_iter(client.retry(Client::brokers)?);
@@ -118,8 +119,8 @@ pub fn totals(
     Ok(HiddenReport::read(&response))
 }
 
-/// Fails if one of `brokers` has a log of a hidden topic. Returns those that have listed all their
-/// logs.
+/// Fails if one of `brokers` has a log of a hidden topic. Returns the brokers that have listed all
+/// their logs.
 fn inspect_log_dirs(client: &mut Client, brokers: &[(i32, String)]) -> Result<BTreeSet<i32>> {
     let (mut inspected, mut stored) = (BTreeSet::new(), BTreeSet::new());
     for (id, address) in brokers {
@@ -141,7 +142,7 @@ fn inspect_log_dirs(client: &mut Client, brokers: &[(i32, String)]) -> Result<BT
     for topic in client.retry(|client| client.metadata(None, false))?.topics {
         stored.remove(&topic.name.unwrap_or_default());
     }
-    // The others are hidden, or were deleted meanwhile.
+    // The stored topics that the metadata omits are hidden, or were deleted meanwhile.
     let hidden = denied_topics(client, &Vec::from_iter(stored))?;
     if hidden.is_empty() {
         return Ok(inspected);

@@ -17,7 +17,7 @@ use trialog_wire::wire::{
 use crate::{Client, Result, acls, groups};
 
 const NAMES_PER_REQUEST: usize = 1000;
-/// A report names no more.
+/// The most patterns that a report names.
 const REPORTED_MAX: usize = 10;
 
 /// Brokers flag these as internal only for a user who may describe them.
@@ -46,7 +46,7 @@ pub fn hidden_topics(
 }
 
 /// The first patterns of selected groups that the user may not describe. With Describe on the
-/// cluster, brokers list all groups, so these are then the ids of groups that exist.
+/// cluster, brokers list all groups, so the patterns are then the ids of groups that exist.
 pub fn hidden_groups(client: &mut Client, selection: &Selection) -> Result<Vec<String>> {
     let acls = names_of_acls(client, ResourceType::Group)?;
     let may_describe_cluster = acls.is_some();
@@ -69,7 +69,7 @@ pub fn hidden_transactional_ids(client: &mut Client) -> Result<Vec<String>> {
     Ok(widest(candidates, &denied))
 }
 
-/// Those of the topics `names` that the user may not describe.
+/// The topics among `names` that the user may not describe.
 pub fn denied_topics(client: &mut Client, names: &[Str]) -> Result<BTreeSet<String>> {
     in_chunks(client, names, |client, names| {
         let topics = client.metadata(Some(names), false)?.topics.into_iter();
@@ -128,7 +128,7 @@ fn denied_groups(client: &mut Client, ids: &[Str]) -> Result<Vec<Str>> {
     Ok(denied.map(|group| group.group_id).collect())
 }
 
-/// The same with a request for each group.
+/// As `denied_groups`, but with one request for the offsets of each group.
 fn denied_offsets(client: &mut Client, ids: &[Str]) -> Result<Vec<Str>> {
     let mut denied = Vec::new();
     for id in ids {
@@ -168,7 +168,8 @@ fn examples(candidates: &BTreeSet<Names>) -> Vec<Str> {
     Vec::from_iter(candidates.iter().map(|names| Str::from(names.example())))
 }
 
-/// The first of the `candidates` whose example is denied, without those that another one contains.
+/// The first of the `candidates` whose example is denied, except the candidates that another denied
+/// candidate contains.
 fn widest(mut candidates: BTreeSet<Names>, denied: &BTreeSet<String>) -> Vec<String> {
     candidates.retain(|names| denied.contains(&names.example()));
     let widest = candidates.iter().filter(|names| {

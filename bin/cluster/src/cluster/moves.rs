@@ -242,9 +242,9 @@ fn selected_index(goal: &Goal) -> Option<i32> {
     }
 }
 
-/// Plans and runs a drain whose brokers self-healing has just stopped filling. One of its moves can
-/// still complete before its cancellation, so another plan may follow. Returns the last one, with
-/// the moves of all.
+/// Plans and runs a drain whose brokers self-healing has just stopped filling. A move of
+/// self-healing can still complete before its cancellation, so another plan may follow. Returns the
+/// last plan, with the moves of all plans.
 fn drain_excluded(client: &mut Client, goal: &Goal, flags: &Flags) -> Result<Job, Failure> {
     let is_drained = |replicas: &[i32]| goal.is_met_by(replicas);
     let (mut plans, mut moves) = (0, Vec::new());

@@ -58,16 +58,17 @@ pub struct Cluster {
 pub struct Node {
     pub id: i32,
     pub is_broker: bool,
-    /// Has it a vote in the metadata quorum?
+    /// Whether the node has a vote in the metadata quorum.
     pub is_controller: bool,
-    /// Where clients reach its broker.
+    /// Where clients reach the node's broker.
     pub address: Option<String>,
     pub state: State,
-    /// Partitions that it leads.
+    /// Partitions that the node leads.
     pub leads: usize,
     pub replicas: usize,
     pub replicas_in_sync: usize,
-    /// How far its copy of the metadata log ends before the active controller's, and when it last did not.
+    /// How far the node's metadata log ends before the active controller's log, and how long ago
+    /// the node was last caught up.
     pub metadata_lag_records: Option<i64>,
     pub metadata_lag_ms: Option<i64>,
     /// Log directories without usable space.
@@ -76,7 +77,7 @@ pub struct Node {
     pub offline_log_dirs: Vec<String>,
     /// Log directories whose disk does not complete writes.
     pub stalled_log_dirs: Vec<String>,
-    /// Empty if the node does not report them.
+    /// Empty if the node does not report its memory budgets.
     pub memory_budgets: Vec<MemoryBudget>,
 }
 
@@ -96,9 +97,9 @@ impl Node {
 pub enum State {
     #[default]
     Up,
-    /// It responds, but the active controller does not let it serve clients.
+    /// The node responds, but the active controller does not let it serve clients.
     Fenced,
-    /// It should serve clients, but does not serve this one.
+    /// The node should serve clients, but does not serve this client.
     Unreachable,
     Down,
 }
@@ -217,7 +218,7 @@ struct Faulty {
 #[derive(Default)]
 struct Faults {
     leaderless: Faulty,
-    /// The leader does not serve them.
+    /// Partitions that their leader does not serve.
     unserved: Faulty,
     under_min_isr: Faulty,
     under_replicated: Faulty,
@@ -273,7 +274,7 @@ impl Faults {
 
     /// The brokers `explained` have named the causes of their offline replicas.
     fn problems(self, nodes: &BTreeMap<i32, Node>, explained: &BTreeSet<i32>) -> Vec<Problem> {
-        // These have a problem for each replica, with its remedy.
+        // These brokers have a problem for each replica, with its remedy.
         let described = explained | &self.unserved.nodes;
         let kinds = [
             (

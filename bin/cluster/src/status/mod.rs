@@ -130,21 +130,21 @@ pub(crate) fn read_balance(
     })
 }
 
-/// By broker id: what it says of itself, or why it is unreachable.
+/// What each broker reports about itself, or why it is unreachable, by broker id.
 type Probes = BTreeMap<i32, Result<Probe, String>>;
 
 pub(crate) struct Probe {
-    /// Empty if the broker does not describe them.
+    /// Empty if the broker does not describe its log directories.
     log_dirs: Vec<DescribeLogDirsResult>,
-    /// `None` if the broker has not responded to that request.
+    /// `None` if the broker has not responded to the request that identifies its software.
     software: Option<Software>,
     hidden: Option<HiddenReport>,
     /// The user lacks DescribeConfigs on the cluster, which most of the reports below need.
     is_denied_reports: bool,
-    /// Empty if the broker does not report them.
+    /// Empty if the broker does not report its memory budgets.
     budgets: Vec<BudgetReport>,
     limits: Vec<LimitReport>,
-    /// What counts towards `trialog.max.replicas`, and its value.
+    /// The usage that counts towards `trialog.max.replicas`, and the value of that limit.
     replica_usage: Option<(usize, usize)>,
     disks: Vec<Disk>,
     clock: Option<ClockReport>,
@@ -166,7 +166,7 @@ pub(crate) struct Responses {
     cluster: DescribeClusterResponse,
     /// The active controller's description of the metadata log, or why it is unavailable.
     quorum: Result<describe_quorum_response::PartitionData, NoQuorum>,
-    /// Those of [`view::OPTIONAL_APIS`] that the broker does not serve.
+    /// The APIs in [`view::OPTIONAL_APIS`] that the broker does not serve.
     unserved: Vec<ApiKey>,
     /// `min.insync.replicas` of the state topics, and of the topics that lack a replica.
     min_in_sync: BTreeMap<Str, usize>,

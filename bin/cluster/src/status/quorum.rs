@@ -6,7 +6,8 @@ use trialog_wire::wire::{ApiKey, DescribeQuorumRequest, ErrorCode, describe_quor
 
 /// Why the quorum is unknown.
 pub enum NoQuorum {
-    /// The cluster has none, like Kafka with ZooKeeper, or does not show it. That is no problem.
+    /// The cluster has no quorum, like Kafka with ZooKeeper, or does not show it. That is no
+    /// problem.
     Unserved,
     /// The user lacks Describe on the cluster.
     Denied,

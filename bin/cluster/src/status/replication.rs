@@ -98,7 +98,7 @@ fn single_replicas(responses: &Responses) -> Option<Problem> {
         partitions.any(|partition| partition.replica_nodes.len() == 1)
     });
     let mut names = Vec::from_iter(topics.filter_map(|topic| topic.name.as_deref()));
-    // `coordinators` reports those.
+    // `coordinators` reports the state topics.
     names.retain(|name| !state_topics::contains(name));
     let count = names.len();
     if count == 0 || responses.cluster.brokers.len() < FACTOR {

@@ -23,7 +23,7 @@ const PARTITIONS_PER_REQUEST: usize = 500;
 /// The result of the search.
 pub struct Transactions {
     pub blocking: Vec<Blocking>,
-    /// The parts of it that the user may not run.
+    /// The parts of the search that the user may not run.
     pub unchecked: Vec<Problem>,
 }
 
@@ -45,7 +45,7 @@ pub struct Blocking {
 struct Broker {
     connection: Connection,
     leads: Vec<TopicPartition>,
-    /// The user may not read the topic of one of them.
+    /// The user may not read the topic of one of these partitions.
     is_denied: bool,
 }
 
@@ -55,7 +55,7 @@ struct Known {
     is_long: bool,
 }
 
-/// Searches the topics that the user may read. ACLs hide `hidden_topics` others.
+/// Searches the topics that the user may read. ACLs hide `hidden_topics` further topics.
 pub fn find(responses: &Responses, probes: &Probes, hidden_topics: usize) -> Transactions {
     let mut brokers = connect(responses, probes);
     let mut blocking = find_blocking(responses, &mut brokers);

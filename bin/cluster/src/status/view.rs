@@ -99,7 +99,7 @@ pub fn problem(report: &HiddenReport, nodes: &BTreeMap<i32, Node>) -> Option<Pro
     })
 }
 
-/// Adds the checks that could not run. `failure` is that of [`count_hidden`].
+/// Adds the checks that could not run. `failure` is the error of [`count_hidden`].
 pub fn check(
     cluster: &mut Cluster,
     responses: &Responses,
@@ -147,7 +147,9 @@ pub fn unchecked(subject: &str, to_do: impl Into<String>) -> Problem {
     }
 }
 
-/// Not a problem, because nothing shows that such a broker or such a topic exists.
+/// Notes that a stopped broker which the cluster does not list could have a hidden topic. This
+/// counts as a check that could not run, and not as a problem, because nothing shows that such a
+/// broker or topic exists.
 fn unlisted_brokers(responses: &Responses, probes: &Probes) -> Option<Problem> {
     if probes
         .values()

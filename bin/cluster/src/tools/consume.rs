@@ -135,7 +135,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         Isolation::ReadCommitted
     };
     let initial = client.partitions(&args.topics, &args.partition)?;
-    // These are read first, so that a later record cannot look like an open transaction.
+    // The `requested` limits are read first, so that a later record cannot look like an open
+    // transaction.
     let requested = limits(&mut client, args, &initial, Isolation::ReadUncommitted)?;
     let limits = limits(&mut client, args, &initial, isolation)?;
     let mut consumer = Consumer {

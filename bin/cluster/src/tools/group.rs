@@ -161,7 +161,8 @@ fn list(client: &mut Client, stuck_after: Duration) -> Result<Vec<Summary>, Fail
     let (mut all, mut hidden) = (Vec::new(), Vec::new());
     for group in &listed {
         let description = match groups::describe_members(client, group) {
-            // The ACLs hide a topic of its members. The lag is that of the other topics.
+            // The ACLs hide a topic of the group's members. The lag then covers only the other
+            // topics.
             Err(error) if error.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
                 hidden.push(&group.group_id);
                 None
@@ -237,8 +238,8 @@ fn describe(client: &mut Client, id: &Str, stuck_after: Duration) -> Result<Desc
     })
 }
 
-/// Adds the partitions that `groups` read without a commit. Returns the log starts of those, and the
-/// ends of all.
+/// Adds the partitions that `groups` read without a commit. Returns the log starts of the added
+/// partitions, and the ends of all partitions.
 fn complete(client: &mut Client, groups: &mut [Progress]) -> Result<(Offsets, Offsets), Failure> {
     let topics = Topics::read(client, groups.iter())?;
     groups.iter_mut().for_each(|group| group.complete(&topics));

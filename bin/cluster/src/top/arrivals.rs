@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 pub struct Arrivals {
     /// The latest end that the group has reached, and when it was the end.
     reached: Option<(i64, Instant)>,
-    /// The end that it must reach next.
+    /// The end that the group must reach next.
     goal: (i64, Instant),
 }
 

@@ -24,15 +24,15 @@ pub struct GroupRow {
     pub r#type: String,
     pub state: String,
     pub members: Option<usize>,
-    /// The number of partitions that it reads.
+    /// The number of partitions that the group reads.
     pub partitions: usize,
-    /// How fast its committed offsets advance.
+    /// How fast the group's committed offsets advance.
     pub records_per_second: Option<f64>,
     pub lag: Option<i64>,
     /// The age of the oldest record that waits.
     pub lag_seconds: Option<u64>,
     pub stuck_partitions: Vec<String>,
-    /// It has no commit in any of them, so it may be healthy.
+    /// The group has no commit in any of the stuck partitions, so it may be healthy.
     pub stuck_without_commit: bool,
 }
 
@@ -199,7 +199,7 @@ impl History {
         per_second(advances.fold(0, u64::saturating_add), time)
     }
 
-    /// The first refresh has two samples, and each later one adds the second.
+    /// The first refresh has two samples, and each later refresh adds only `after`.
     fn add_arrivals(
         &mut self,
         backlogs: &BTreeMap<TopicPartition, Backlog>,

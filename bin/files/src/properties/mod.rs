@@ -252,7 +252,7 @@ impl Properties {
             .filter(|error| !self.is_echo(&error.name))
             .map(|error| self.at(&error.name, &(error.message + &self.advice(&error.name))))
             .collect();
-        // One of them may have been meant to be what is missing.
+        // An unknown name may be a misspelling of a property that is missing.
         let unknown = self.values.keys().filter(|name| Config::is_unknown(name));
         let unknown = unknown.filter(|name| !(has_zookeeper && name.starts_with("zookeeper.")));
         faults.extend(unknown.map(|name| self.at(name, &unknown::warning(name))));
@@ -301,7 +301,7 @@ impl Properties {
     /// Notes and warnings to log at startup, each with the source of its property.
     pub fn notes(&self, config: &Config) -> Vec<String> {
         let notes = config.notes().iter();
-        // Those about one property begin with it.
+        // A note about one property begins with the name of that property.
         let property_of = |note: &String| note.split([' ', '=', ':']).next().map(str::to_owned);
         let notes = notes.map(|note| match property_of(note) {
             Some(name) if self.is_explicit(&name) => self.at(&name, note),

@@ -54,7 +54,7 @@ pub struct Promotion {
 pub struct ForcedPromotion {
     /// The deleted input whose output the topics may lack. Nothing can find it after the promotion.
     pub skipped_input: Vec<SkippedInput>,
-    /// The commits that skip it.
+    /// The commits that skip the deleted input.
     raised: Groups,
     imports: Imports,
     partitions: Vec<TopicPartition>,

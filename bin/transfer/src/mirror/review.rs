@@ -22,7 +22,8 @@ use crate::target::{imports, notes};
 use crate::{Progress, hidden, millis, now_ms, topics};
 
 /// Each saved state is a record in the metadata log, so a topic's progress is saved this rarely. A
-/// short `delete.retention.ms` needs it more often, but never more than the second allows.
+/// short `delete.retention.ms` needs more frequent saves, but they stay at least
+/// `SAVE_INTERVAL_MIN_MS` apart.
 const SAVE_INTERVAL_MS: i64 = 600_000;
 const SAVE_INTERVAL_MIN_MS: i64 = 75_000;
 /// The search for hidden names lists all ACLs, so it runs once in so many intervals.
@@ -37,7 +38,7 @@ pub struct Reviewer {
     options: RunOptions,
     reporter: Reporter,
     topics: Topics,
-    /// An entry for each of those topics.
+    /// An entry for each of the `topics`.
     tracked: BTreeMap<String, Tracked>,
     /// The uptime at which the next search for hidden names is due.
     hidden_at: i64,
@@ -46,13 +47,13 @@ pub struct Reviewer {
 /// What the last review has found.
 #[derive(Clone, Default)]
 pub struct Findings {
-    /// The topics that were promoted. One that is then deleted must not return.
+    /// The topics that were promoted. A promoted topic that is then deleted must not return.
     promoted: BTreeSet<String>,
     /// Why each of the other selected topics is not copied.
     problems: BTreeMap<String, String>,
     /// The patterns of selected topics that the source's user may not describe.
     hidden: Vec<String>,
-    /// The same for groups.
+    /// The patterns of selected groups that the source's user may not describe.
     hidden_groups: Vec<String>,
     /// The last known log start and high watermark of the source's partitions.
     starts: Offsets,
@@ -294,7 +295,8 @@ impl Reviewer {
     }
 
     /// Notes and returns the ordinary topics that never had a record here, although their source
-    /// has. No promotion has made those, but perhaps a client that started too early.
+    /// has. No promotion has made these topics, but a client that started too early may have
+    /// created them.
     fn find_blocked(
         &mut self,
         source: &Listing,
@@ -470,7 +472,8 @@ impl Reviewer {
         Ok(())
     }
 
-    /// Reads the source's offsets, and updates the progress of each topic that has them all.
+    /// Reads the source's offsets, and updates the progress of each topic whose offsets are all
+    /// known.
     fn measure(&mut self, time_ms: i64) {
         let partitions = Vec::from_iter(
             self.topics
@@ -529,7 +532,8 @@ impl Reviewer {
     }
 }
 
-/// Deletes the records that the source has deleted. A topic that is or will be stopped keeps its own.
+/// Deletes the records that the source has deleted. A topic that is or will be stopped keeps its
+/// records.
 pub fn follow_starts(
     target: &mut Client,
     followed: &Topics,

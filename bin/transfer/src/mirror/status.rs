@@ -29,7 +29,7 @@ pub struct Status {
     pub topics: Vec<TopicStatus>,
     /// The patterns of other topics that their mirrors select, but may not describe.
     pub hidden: Vec<String>,
-    /// The same for groups.
+    /// The patterns of groups that the mirrors select, but may not describe.
     pub hidden_groups: Vec<String>,
 }
 
@@ -40,11 +40,11 @@ pub struct TopicStatus {
     pub topic: String,
     /// Why it cannot continue, and what to do.
     pub stopped: Option<String>,
-    /// What the mirror cannot tell about it.
+    /// What the mirror cannot determine about the topic.
     pub doubt: Option<String>,
-    /// The sum over its partitions, if all are available.
+    /// The sum of the lags of the topic's partitions, if all are available.
     pub lag: Option<i64>,
-    /// The lag that a mirror has last saved. A running one does that at least every ten minutes.
+    /// The lag that a mirror has last saved. A running mirror saves it at least every ten minutes.
     pub reported_lag: i64,
     /// The time of that report in ms since the epoch, or 0.
     pub reported_ms: i64,

@@ -25,7 +25,7 @@ pub struct PartitionVerdict {
     pub partition: i32,
     /// The first offset that was compared.
     pub start: i64,
-    /// The offset after the last one.
+    /// The offset after the last compared offset.
     pub end: i64,
     /// The records and transaction markers that both sides have.
     pub records: u64,
@@ -133,7 +133,7 @@ fn require_selected(source: &mut Client, selection: &Selection, listing: &Listin
     )))
 }
 
-/// The partitions that both sides have, and a verdict for each other one.
+/// The partitions that both sides have, and a verdict for each partition that one side lacks.
 fn match_partitions(
     originals: &Listing,
     copies: &Listing,

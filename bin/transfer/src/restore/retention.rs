@@ -14,7 +14,8 @@ use crate::{arrival, fetch, now_ms};
 /// in force only if it leaves them this much.
 const TIME_LEFT_MIN_MS: i64 = 24 * 3_600_000;
 
-/// Takes those limits from the imports. `sizes` has the size of each restored partition.
+/// Takes the retention limits that would delete restored records from the imports. `sizes` has the
+/// size of each restored partition.
 pub fn suspend(
     target: &mut Client,
     plan: &Plan,

@@ -151,7 +151,7 @@ fn default_factor(client: &mut Client, name: &str) -> Result<i16> {
         ErrorCode::INVALID_REPLICATION_FACTOR if message.contains("cannot be reached") => {
             Ok(i16::MAX)
         }
-        // The creation reports that.
+        // The creation reports this error.
         ErrorCode::TOPIC_ALREADY_EXISTS => Ok(0),
         code => {
             let action = format_args!("create topic {name}");

@@ -73,7 +73,7 @@ pub fn open_controller(config: &Config, bind_all: bool) -> Option<String> {
     })
 }
 
-/// Whether a socket for `host` accepts only local clients. One without a host does.
+/// Whether a socket for `host` accepts only local clients. A socket without a host does.
 pub fn is_loopback(host: &str) -> bool {
     ["", "localhost"].contains(&host) || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }

@@ -57,9 +57,11 @@ pub struct LogConfig {
     pub max_compaction_lag_ms: i64,
     /// `min.cleanable.dirty.ratio`, in millionths.
     pub min_cleanable_ratio_ppm: u32,
-    /// `flush.messages` if it was set to more than 1: appends do not wait for a sync, one follows after so many records.
+    /// `flush.messages` if it was set to more than 1: appends do not wait for a sync, and a sync
+    /// follows after so many records.
     pub flush_messages: Option<i64>,
-    /// `flush.ms` if it is above 0, unless `flush.messages` is 1: appends do not wait for a sync, one follows after so long.
+    /// `flush.ms` if it is above 0, unless `flush.messages` is 1: appends do not wait for a sync,
+    /// and a sync follows after so long.
     pub flush_ms: Option<i64>,
     /// `max.message.bytes`: the longest batch.
     pub max_message_bytes: u32,
@@ -85,8 +87,8 @@ pub struct LogConfig {
 struct Resolved(Vec<Value>);
 
 impl LogConfig {
-    /// The configuration of a topic with the overrides `topic`. Unknown and invalid ones are ignored: the controller has validated them, and a
-    /// log must open whatever the metadata holds.
+    /// The configuration of a topic with the overrides `topic`. Unknown and invalid overrides are
+    /// ignored: the controller has validated them, and a log must open whatever the metadata holds.
     #[must_use]
     pub fn resolve(config: &Config, topic: &BTreeMap<String, String>) -> LogConfig {
         let values = table::TOPIC.iter().map(|row| {
@@ -327,7 +329,8 @@ impl Resolved {
     }
 
     /// `flush.messages=1` and `flush.ms=0` are the same as the default: every append waits for its
-    /// sync. As in Kafka, where either limit causes a sync, the other does not relax that.
+    /// sync. Either limit causes a sync, as in Kafka, so a higher value of the other limit does not
+    /// relax flushing.
     fn flush_limit(&self, key: TopicKey<i64>) -> Option<i64> {
         let syncs_each_record =
             self.get(topic_key::FLUSH_MESSAGES) <= 1 || self.get(topic_key::FLUSH_MS) == 0;

@@ -101,7 +101,7 @@ pub enum Remedy {
     /// The active controller deletes no topic, like another voter.
     KeepTopics,
     /// The node does not start beside a broker that has the property. It cannot adopt the value,
-    /// which needs others, such as `super.users` or a trust store.
+    /// which needs other properties, such as `super.users` or a trust store.
     Exit,
 }
 
@@ -128,11 +128,11 @@ struct Row {
 /// Which values of a property protect more.
 #[derive(Clone, Copy)]
 enum Strength {
-    /// Longer ones. A negative one is unlimited.
+    /// Longer durations. A negative duration is unlimited.
     Duration,
-    /// This one.
+    /// This word.
     Word(&'static str),
-    /// Those without `delete`, and most of all the empty one.
+    /// Policies without `delete`, and most of all the empty policy.
     CleanupPolicy,
 }
 
@@ -157,7 +157,7 @@ impl Config {
         settings
     }
 
-    /// What this file omits, compared with those of the `others`.
+    /// What this file omits, compared with the files of the other nodes.
     #[must_use]
     pub fn omissions(&self, others: &Files) -> Vec<Omission> {
         if others.values().all(Properties::is_empty) {
@@ -173,7 +173,8 @@ impl Config {
     }
 
     /// Replaces the values that were adopted before. They are defaults: they do not count as
-    /// [set](Config::set), and dynamic values override them. Returns whether one has changed.
+    /// [set](Config::set), and dynamic values override them. Returns whether an adopted value has
+    /// changed.
     pub fn adopt(&mut self, omissions: &[Omission]) -> bool {
         let adopted = omissions.iter().filter(|each| each.remedy == Remedy::Adopt);
         let adopted: Properties = adopted
@@ -221,8 +222,8 @@ impl Row {
         names.collect()
     }
 
-    /// The setting of one of `names` that protects most among the `others`; of equal ones, that of
-    /// the lowest node id.
+    /// The setting of one of `names` that protects most among the `others`; if several are equal,
+    /// the setting of the lowest node id.
     fn strongest(&self, names: &[String], others: &Files) -> Option<Omission> {
         let settings = others.iter().rev().filter_map(|(node, file)| {
             let (name, text) = names.iter().find_map(|name| file.get_key_value(name))?;

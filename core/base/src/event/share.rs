@@ -52,23 +52,23 @@ pub enum ShareEvent {
 /// A step in the delivery of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// A member has received it, and holds its lock.
+    /// A member has received the record, and holds its lock.
     Acquired,
-    /// The member has processed it.
+    /// The member has processed the record.
     Accepted,
-    /// The member has given it back, or has closed its session.
+    /// The member has given the record back, or has closed its session.
     Released,
-    /// The member cannot process it.
+    /// The member cannot process the record.
     Rejected,
-    /// The member has extended its lock.
+    /// The member has extended the record's lock.
     Renewed,
-    /// Its lock has expired.
+    /// The record's lock has expired.
     Expired,
-    /// Its last attempt has failed.
+    /// The record's last attempt has failed.
     Exhausted,
-    /// Its dead letter is committed.
+    /// The record's dead letter is committed.
     DeadLettered,
-    /// Its letter for the default dead-letter topic could not be written.
+    /// The record's letter for the default dead-letter topic could not be written.
     DeadLetterSkipped,
 }
 

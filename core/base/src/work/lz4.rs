@@ -34,8 +34,9 @@ pub(super) fn decoder(frame: &Bytes) -> io::Result<impl Read + use<>> {
 
 /// The uncompressed blocks without bytes that precede the end mark.
 ///
-/// The format allows them anywhere, but the decoder rejects them all. Java takes the first for the
-/// end of the frame, so consumers agree on the records only if none follows it.
+/// The format allows them anywhere, but the decoder rejects them all. Java takes the first empty
+/// block for the end of the frame, so consumers agree on the records only if no record follows that
+/// block.
 fn final_empty_blocks(frame: &[u8], flags: u8) -> Option<Range<usize>> {
     let len_if = |flag, len| if flags & flag == 0 { 0 } else { len };
     let mut at = HEADER_LEN_MIN + len_if(CONTENT_SIZE, 8);

@@ -51,7 +51,7 @@ pub enum Job {
     /// Searches behind corrupt bytes. The result has no batches, and its rest is damage up to `at`:
     /// the first later byte at which a batch may begin, or at which the search must continue.
     SkipCorruption {
-        /// No intact batch begins at its first byte.
+        /// No intact batch begins at the block's first byte.
         block: Bytes,
         /// The possible base offsets.
         offsets: std::ops::Range<Offset>,
@@ -356,7 +356,7 @@ fn execute(job: &mut Job, budget: &mut u64) -> JobResult {
         Job::ListBatches(parts) => JobResult::Listed(spans::list(parts)),
         Job::DeadLetters(job) => JobResult::DeadLetters(dead_letters::build(job, budget)),
         Job::PlanMoves(cluster) => JobResult::Planned(placement::healing::plan(cluster)),
-        // These have a limit of their own, and always run to their end.
+        // These jobs have a limit of their own, and always run to their end.
         Job::MapKeys(job) => JobResult::Mapped(clean::map_keys(job)),
         Job::Clean(job) => JobResult::Cleaned(clean::clean(job)),
         Job::MatchKeys(job) => JobResult::Matched(Box::new(clean::match_keys(job))),

@@ -101,7 +101,8 @@ fn is_complete(partition: &Partition, broker: i32) -> bool {
     sets.into_iter().any(|set| set.contains(&broker))
 }
 
-/// A reassignment keeps its target. One that only waits to remove this replica is no obstacle.
+/// Whether the replica of `broker` may be dropped. A reassignment keeps its target, but a
+/// reassignment that only waits to remove this replica is no obstacle.
 fn can_drop(partition: &Partition, broker: i32) -> bool {
     let is_leaving =
         partition.adding_replicas.is_empty() && partition.removing_replicas.contains(&broker);

@@ -92,7 +92,7 @@ impl PartitionCounters {
 }
 
 impl ClientName {
-    /// Whether both have the same user and host.
+    /// Whether both names have the same user and host.
     #[must_use]
     pub fn has_source_of(&self, other: &ClientName) -> bool {
         self.user == other.user && self.host == other.host

@@ -11,11 +11,11 @@ pub const TIME_MS_MAX: u64 = 1 << 52;
 /// The wall clock of one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClockReport {
-    /// The clock of its machine.
+    /// The clock of the broker's machine.
     pub wall_ms: i64,
-    /// The same without its recent forward jumps.
+    /// The machine's clock without its recent forward jumps.
     pub steady_ms: i64,
-    /// What is wrong with it, in sentences for the operator.
+    /// What is wrong with the clock, in sentences for the operator.
     pub warning: Option<String>,
 }
 

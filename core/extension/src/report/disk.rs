@@ -20,7 +20,7 @@ pub struct DiskReport(pub Vec<Disk>);
 pub struct Disk {
     /// Its path.
     pub path: String,
-    /// The same, unless the journal has its own volume.
+    /// The path of the journal. It equals `path`, unless the journal has its own volume.
     pub journal_path: String,
     /// The part of the last 5 to 10 s in which a wait of [`LONG_WAIT`] or more was under way.
     pub saturated_percent: u64,

@@ -15,7 +15,8 @@ use super::{Report, Right, Spec, Subject};
 /// The hidden topics of the entire cluster, according to one broker. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HiddenReport {
-    /// The position of that broker's metadata. The highest one belongs to the newest report.
+    /// The position of the reporting broker's metadata. The highest offset belongs to the newest
+    /// report.
     pub metadata_offset: i64,
     /// The number of topics.
     pub topics: usize,
@@ -39,13 +40,13 @@ pub struct HiddenReport {
 /// The hidden replicas that are assigned to one broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HiddenReplicas {
-    /// Those that lead.
+    /// The replicas that lead their partitions.
     pub leads: usize,
-    /// All of them.
+    /// All hidden replicas of the broker.
     pub replicas: usize,
-    /// Those in their ISR.
+    /// The replicas that are in their ISR.
     pub in_sync: usize,
-    /// Those that have a leader to catch up with, unless self-healing is adding them.
+    /// The replicas that have a leader to catch up with, unless self-healing is adding them.
     pub behind: usize,
 }
 

@@ -13,7 +13,8 @@ pub struct MemoryReport {
     pub budgets: Vec<BudgetReport>,
     /// The recent rejections.
     pub limits: Vec<LimitReport>,
-    /// What counts towards `trialog.max.replicas`, and its value. `None` from releases up to 0.8.0.
+    /// The usage that counts towards `trialog.max.replicas`, and the value of that limit. `None`
+    /// from releases up to 0.8.0.
     pub replicas: Option<(usize, usize)>,
 }
 
@@ -26,9 +27,9 @@ pub struct BudgetReport {
     pub limit_bytes: u64,
     /// The memory that is reserved or in use.
     pub used_bytes: u64,
-    /// The connections that wait for it.
+    /// The connections that wait for this budget.
     pub waiting: usize,
-    /// How long the first of them has waited.
+    /// How long the first of these connections has waited.
     pub wait_ms: u64,
 }
 

@@ -81,7 +81,7 @@ pub struct Spec {
     pub right: Right,
     /// The first release that has the report.
     pub since: &'static str,
-    /// Its contents and its reader, for the manual.
+    /// The report's contents and its reader, for the manual.
     pub purpose: &'static str,
 }
 

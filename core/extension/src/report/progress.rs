@@ -14,10 +14,10 @@ use super::{Report, Right, Spec, Subject};
 /// How long a group has stood still.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProgressReport {
-    /// The time since its last rebalance. `None` if that is unknown, or if the broker is not its
-    /// coordinator. The text is empty then.
+    /// The time since the group's last rebalance. `None` if that time is unknown, or if the broker
+    /// is not the group's coordinator. The report's text is empty then.
     pub assigned_for: Option<Duration>,
-    /// Its committed offsets.
+    /// The group's committed offsets.
     pub offsets: Vec<OffsetAge>,
 }
 

@@ -8,20 +8,20 @@ use super::{Report, Right, Spec, Subject};
 
 const AWAITED: &str = "awaited";
 
-/// The concerns of one broker. A reader gets only those that a replica has.
+/// The concerns of one broker. A reader gets only the concerns that at least one replica has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaReport(pub Vec<ConcernReport>);
 
 /// Why a replica needs attention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concern {
-    /// It has a corrupt batch or a hole, and is not being repaired yet.
+    /// The replica has a corrupt batch or a hole, and is not being repaired yet.
     Damaged,
-    /// It had a corrupt batch, and that segment is being verified again.
+    /// The replica had a corrupt batch, and that segment is being verified again.
     Suspect,
-    /// It is elected, and takes no writes before it has compared its log.
+    /// The replica is elected, and takes no writes before it has compared its log.
     ReadOnly,
-    /// It has set aside records that its leader lacked.
+    /// The replica has set aside records that its leader lacked.
     TailSetAside,
 }
 
@@ -34,7 +34,7 @@ pub struct ConcernReport {
     pub count: usize,
     /// The first few, as `TOPIC-N`.
     pub examples: Vec<String>,
-    /// The brokers that they wait for. Empty from a release before 0.8.0.
+    /// The brokers that these replicas wait for. Empty from a release before 0.8.0.
     pub awaited: Vec<i32>,
 }
 

@@ -18,7 +18,7 @@ pub enum Class {
     Kept,
     /// By the broker, once other replicas have confirmed its records.
     Pending,
-    /// The same, after its repair.
+    /// As `Pending`, but only after the stray's repair has finished.
     Repairing,
 }
 
@@ -48,7 +48,7 @@ pub struct Total {
 pub struct WaitingRepair {
     /// `TOPIC-N`.
     pub partition: String,
-    /// The free space that it lacks.
+    /// The free space that the repair lacks.
     pub missing_bytes: u64,
     /// Why the broker deletes no segment of the corrupt log; empty if nothing prevents that.
     pub obstacle: String,
@@ -63,7 +63,7 @@ pub struct ListedStray {
     pub id: String,
     pub bytes: u64,
     pub path: String,
-    /// Why it is kept; empty during its grace period.
+    /// Why the stray is kept; empty during its grace period.
     pub reason: String,
 }
 

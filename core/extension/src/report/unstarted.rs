@@ -15,9 +15,9 @@ pub struct UnstartedReport(pub BTreeMap<i32, ReplicaCounts>);
 /// The replicas of one broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaCounts {
-    /// All that the metadata assigns to it.
+    /// All replicas that the metadata assigns to the broker.
     pub assigned: usize,
-    /// Those that UnregisterBroker would drop.
+    /// The replicas that UnregisterBroker would drop.
     pub unstarted: usize,
 }
 

@@ -96,7 +96,8 @@ impl Default for Cursor {
 struct Found {
     /// The topics and partitions whose offsets must be deleted.
     to_delete: Vec<(Str, i32)>,
-    /// Those whose time is up, each with the start of its retention. The log start decides.
+    /// The topics and partitions whose offset's time is up, each with the start of its retention.
+    /// The log start decides whether the offset is deleted.
     outlived: Vec<(Str, i32, i64)>,
     /// The last topic and partition that were scanned, if there may be more.
     resume_after: Option<(Str, i32)>,
@@ -155,7 +156,7 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    /// Kafka's, which is the same for all topics.
+    /// Kafka's retention, which is the same for all topics.
     pub(super) fn of(ctx: &CoordinatorContext) -> Retention {
         Retention {
             now: ctx.expiry,
@@ -418,7 +419,8 @@ impl Offsets {
         }
     }
 
-    /// A group's offsets after `after`, each with the rule for its topic. A topic whose offsets are all kept yields only one.
+    /// A group's offsets after `after`, each with the rule for its topic. A topic whose offsets are
+    /// all kept yields only one offset.
     fn group_offsets_after<'a>(
         &'a self,
         name: &Str,

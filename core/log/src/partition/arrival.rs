@@ -27,7 +27,7 @@ use crate::instrumentation::Mutant;
 
 /// Times that differ by less need no report, and no change of a file.
 const PRECISION_MS: i64 = 1000;
-/// A recovery leaves a file its time if that is too early by no more than this.
+/// A recovery keeps the modification time of a file if that time is at most this much too early.
 const OUTDATED_MS: i64 = 60_000;
 
 /// The ages of the segments that hold `offsets`, as far as they are not fresh.
@@ -102,8 +102,8 @@ pub fn date_recovered(
     [open, date]
 }
 
-/// The node's time has been too early since its start, so what it has dated counts as arriving now.
-/// The files follow only if the log `is_idle`.
+/// The node's time has been too early since its start, so the segments that it has dated count as
+/// arriving now. Their files get the new time at once only if the log `is_idle`.
 pub fn date_again(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, is_idle: bool) {
     let (folder, created) = (data.folder(), data.created_segments().len());
     let (mut open, mut date, mut sync) = (Stage::new(), Stage::new(), Vec::new());
@@ -127,7 +127,7 @@ pub fn date_again(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, is_idle: bo
     }
 }
 
-/// The stages that give the complete file of segment `base` its time, if it needs that.
+/// The stages that give the complete file of segment `base` its time, if the file lacks that time.
 pub fn date_file(io: &mut Io, data: &Contents, base: Offset) -> Vec<Stage> {
     let Some(segment) = data.segment(base).filter(|segment| segment.needs_file_time) else {
         return Vec::new();
@@ -142,8 +142,8 @@ pub fn date_file(io: &mut Io, data: &Contents, base: Offset) -> Vec<Stage> {
 
 /// How long ago the records of the first of `segments` have arrived at least.
 ///
-/// They have arrived before those of any later segment. If a wrong clock has dated them, that
-/// bounds their age even across restarts.
+/// These records have arrived before the records of any later segment. If a wrong clock has dated
+/// them, this order bounds their age even across restarts.
 pub fn first_age_ms(segments: &[Segment], time: ExpiryTime) -> i64 {
     let mut ages = segments.iter().map(|it| time.age_ms(it.modified.0));
     let by_order = ages.find(|age_ms| *age_ms >= 0).unwrap_or(0);

@@ -8,7 +8,8 @@ use trialog_wire::ids::Offset;
 /// A log keeps about so many samples. A producer stays that fraction of the expiration longer.
 const SAMPLES: i64 = 64;
 
-/// The high watermark at earlier checks, oldest first. The batches below it had arrived by then.
+/// The high watermark at earlier checks, oldest first. The batches below each sample had arrived by
+/// then.
 #[derive(Clone, Debug, Default)]
 pub struct ArrivalSamples(VecDeque<(Offset, WallMs)>);
 

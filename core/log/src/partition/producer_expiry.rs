@@ -24,14 +24,14 @@ use crate::config::ProducerUsage;
 use crate::disk::Io;
 use crate::instrumentation::Mutant;
 
-/// Forgets the idle ones among the producers that a recovery has loaded, and counts the others.
+/// Forgets the idle producers that a recovery has loaded, and counts the remaining producers.
 pub fn after_recovery(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents) {
     let broker = io.producer_usage.plus(data.producers.usage());
     expire(cx, io, data, broker);
     io.producer_usage = io.producer_usage.plus(data.producers.usage());
 }
 
-/// Forgets the idle producers of a log. `broker` includes its own.
+/// Forgets the idle producers of a log. `broker` is the usage of all logs, including this log.
 pub fn expire(cx: &mut Cx<'_>, io: &Io, data: &mut Contents, broker: ProducerUsage) {
     let (budget, expiration_ms) = (
         io.config.producer_budget,
@@ -39,7 +39,7 @@ pub fn expire(cx: &mut Cx<'_>, io: &Io, data: &mut Contents, broker: ProducerUsa
     );
     let has_space = broker.fits(budget.broker) && data.producers.usage().fits(budget.log);
     data.arrival_samples.truncate(data.offsets.end);
-    // Only its arrival shows for how long this node has known a timestamp in the future.
+    // Only the arrival of a batch shows for how long this node has known a timestamp in the future.
     let (old_end, time) = if has_space {
         (old_arrivals_end(data, cx.expiry, expiration_ms), cx.expiry)
     } else {

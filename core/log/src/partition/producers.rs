@@ -85,7 +85,8 @@ impl Producers {
         }
     }
 
-    /// Before the producer's next batch pushes its oldest one out of the window, keeps that one if the leader has changed since.
+    /// Before the producer's next batch pushes its oldest batch out of the window, keeps the oldest
+    /// batch if the leader has changed since.
     ///
     /// A leader appends all pipelined requests of a connection, so five batches may be replicated but unacknowledged when it hangs.
     /// Java's producer sends newer batches to the new leader before it retries those five, and never gives up on a rejected retry.

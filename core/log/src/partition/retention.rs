@@ -30,16 +30,18 @@ use crate::types::Role;
 /// The decision about the oldest segment.
 pub enum Decision {
     Keep,
-    /// It is not yet committed, synced and sealed.
+    /// The segment is not yet committed, synced and sealed.
     Wait,
-    /// It exceeds `retention.bytes` only if the newest records survive, so those must be synced.
+    /// The log exceeds `retention.bytes` only if the newest records survive, so these records must
+    /// be synced.
     Sync,
     Delete(DeletionReason),
-    /// It has expired locally, and is deleted once its copy up to this offset is found.
+    /// The segment has expired locally, and is deleted once its copy up to this offset is found.
     FindCopy(Offset),
-    /// It has expired before its upload. The start of a tiered log does not follow from its files, so that moves first.
+    /// The segment has expired before its upload. The start of a tiered log does not follow from
+    /// its files, so the start moves first.
     AdvanceStart(Offset, DeletionReason),
-    /// It has expired but is active. It is deleted once it is sealed.
+    /// The segment has expired but is active. It is deleted once it is sealed.
     Roll,
     /// Its maximum timestamp must first be read from its time index, or verified against its batches.
     LoadTimestamp,
@@ -375,7 +377,8 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, reason: 
     if let Some(file) = segment.file {
         io.close_segment(cx, folder.dir, file);
     }
-    // A power loss must not bring the segment back without these, or recovery would forget producers and aborted transactions.
+    // A power loss must not bring the segment back without these files, or recovery would forget
+    // producers and aborted transactions.
     let last = [TRANSACTION_INDEX, PRODUCER_SNAPSHOT].map(|suffix| file_name(base, suffix));
     let rename = deleted_names(base).map(|(from, to)| folder.rename(from, to).if_exists());
     let sync_marker = folder.sync(cx.mutants);

@@ -25,7 +25,7 @@ pub struct Segment {
     pub base: Offset,
     /// Bytes accepted so far.
     pub size: u32,
-    /// The bytes at its end that are not in the file yet.
+    /// The bytes at the segment's end that are not in the file yet.
     pub unwritten: u32,
     /// Its open file.
     pub file: Option<FileId>,
@@ -35,7 +35,7 @@ pub struct Segment {
     pub index: Option<SegmentIndex>,
     /// The segment may have a `.txnindex` file.
     pub has_aborted: bool,
-    /// The markers of that file. Only a crash or an upgrade leaves more than one.
+    /// The markers of the `.txnindex` file. Only a crash or an upgrade leaves more than one.
     pub checksums: Vec<ChecksumMarker>,
     /// The indexes were built from the batches since startup.
     pub verified: bool,
@@ -73,9 +73,10 @@ pub struct Segment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scrub {
     pub position: u32,
-    /// The offset after the batch that ends there.
+    /// The offset after the batch that ends at `position`.
     pub next_offset: Offset,
-    /// The size of the segment when it was selected. An active one may grow faster than it is read.
+    /// The size of the segment when it was selected. An active segment may grow faster than it is
+    /// read.
     pub size: u32,
 }
 
@@ -113,7 +114,7 @@ impl Segment {
         }
     }
 
-    /// Has the scrubber read it from its first byte.
+    /// Makes the scrubber read the segment from its first byte.
     pub fn select_for_scrub(&mut self) {
         self.scrub = Some(Scrub {
             position: 0,

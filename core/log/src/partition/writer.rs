@@ -56,7 +56,8 @@ struct InFlight {
     position: u32,
     len: u32,
     state: WriteState,
-    /// The last offset of the write that has the batch. While the batch is buffered, its own.
+    /// The last offset of the write that has the batch. While the batch is buffered, the batch's
+    /// own last offset.
     write: Offset,
     /// The end of the batch.
     mark: frontier::Mark,
@@ -353,8 +354,8 @@ impl Writer {
         (appended, starts_epoch)
     }
 
-    /// Writes the buffered batches of the last created segment. The journaled ones get a write of
-    /// their own, because a full disk delays them and rolls the others back.
+    /// Writes the buffered batches of the last created segment. The journaled batches get a write
+    /// of their own, because a full disk delays them and rolls the other batches back.
     pub fn fill(&mut self, cx: &mut Cx<'_>, io: &mut Io, data: &Contents, priority: DiskPriority) {
         if self.disk_full.is_some() || self.buffered.0 == 0 {
             return;

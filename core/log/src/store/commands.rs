@@ -473,7 +473,8 @@ impl LogStore {
             .ok_or_else(deleted)?
     }
 
-    /// Cancels a read or lookup. One that is using a file still runs to its end, and reports its result.
+    /// Cancels a read or lookup. A read or lookup that is using a file still runs to its end, and
+    /// reports its result.
     pub fn cancel_read(&mut self, cx: &mut Cx<'_>, id: ReadId) {
         self.advance_read(cx, id, ReadInput::Cancel);
     }

@@ -53,11 +53,12 @@ const SUSPENDED: &str = "so this node may have forgotten a vote. It votes again 
 /// Whether this node keeps the copy, `trialog-vote`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopyStatus {
-    /// The node has none, and writes one only as a controller that is not the only voter.
+    /// The node has no copy, and writes one only as a controller that is not the only voter.
     Unneeded,
-    /// Even the only voter must write it: startup has found one, or the node has had to skip epochs.
+    /// Even the only voter must write the copy: startup has found a copy, or the node has had to
+    /// skip epochs.
     Due,
-    /// The last write of `quorum-state` included it, and so will all later ones.
+    /// The last write of `quorum-state` included the copy, and so will all later writes.
     Written,
 }
 
@@ -180,8 +181,9 @@ impl StateWriter {
         cx.out.event(Event::Note { level, message });
     }
 
-    /// Starts to write the copy. A broker never votes, and a node that has always been the only voter
-    /// continues from its log, so they write none. An outdated copy would let a node repeat an epoch.
+    /// Starts to write the copy. A broker never votes, and a node that has always been the only
+    /// voter continues from its log, so they write no copy. An outdated copy would let a node
+    /// repeat an epoch.
     pub(super) fn save_vote_copy<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,

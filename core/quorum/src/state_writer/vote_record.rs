@@ -36,14 +36,14 @@ pub(super) enum VoteRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ScannedLog {
     Empty,
-    /// It has records, and none is of an epoch after that of the state.
+    /// The log has records, and none is of an epoch after that of the state.
     WithinEpoch,
-    /// It has records of a later epoch.
+    /// The log has records of a later epoch.
     BeyondEpoch,
 }
 
 impl VoteRecord {
-    /// The record after a scan of the log. One also follows each snapshot that replaces the log.
+    /// The record after a scan of the log. A scan also follows each snapshot that replaces the log.
     pub fn after_scan(self, log: ScannedLog, membership: &Membership) -> VoteRecord {
         let is_alone = membership.is_alone();
         match (self, log) {

@@ -34,7 +34,8 @@ const LETTERS_MAX: usize = 100_000;
 /// The most share partitions that have letters waiting.
 const SOURCES_MAX: usize = 5_000;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// This outlasts the creation of the topic, and a failover of its leader.
+/// How long a transient failure is retried. This outlasts the creation of the topic, and a failover
+/// of its leader.
 const RETRY_PERIOD: Duration = Duration::from_secs(30);
 
 /// The name of the default topic.
@@ -86,7 +87,7 @@ struct Batch {
 }
 
 impl DefaultLetters {
-    /// Marks its jobs and sends. No share partition has this id.
+    /// The id that marks the jobs and sends of these letters. No share partition has this id.
     pub const ID: LoadId = LoadId(0);
 
     /// Queues a letter for each of `records`, as far as there is space.
@@ -222,8 +223,9 @@ impl DefaultLetters {
         });
     }
 
-    /// Retries for a while if that can help. Otherwise it drops all letters, which share the topic,
-    /// or `only` those of one source: the others may go to a partition that works.
+    /// Retries for a while if that can help. Otherwise drops all letters, because they share the
+    /// topic, or `only` the letters of one source: the letters of other sources may go to a
+    /// partition that works.
     fn on_failure(&mut self, cx: &mut Cx, obstacle: &Obstacle, only: Option<&Source>) {
         let now = cx.now.mono;
         let since = *self.failing_since.get_or_insert(now);

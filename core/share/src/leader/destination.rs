@@ -20,7 +20,7 @@ pub(super) struct Destination {
 pub(super) struct Obstacle {
     /// The text for the operator.
     pub reason: String,
-    /// It may end without an operator.
+    /// The obstacle may end without an operator.
     pub is_transient: bool,
 }
 

@@ -323,7 +323,7 @@ impl Leaders {
         id: Option<LoadId>,
         change: impl FnOnce(&mut SharePartition, &mut Cx, &mut Resources),
     ) {
-        // Even the result for a dropped one may let a deferred read start.
+        // Even the result for a dropped share partition may let a deferred read start.
         cx.wake(Trigger::Share);
         if let Some(partition) = id.and_then(|id| self.partitions.get_mut(&id)) {
             self.resources.changed.insert(partition.id);
@@ -451,7 +451,8 @@ impl SharePartition {
         let has_work = window.next_expiry().is_some()
             || !window.is_committed(window.needed_write())
             || window.dead_letters().next().is_some();
-        // Blocked dead letters keep it in memory without any write, which would reveal that the group is deleted.
+        // Blocked dead letters keep the share partition in memory without any write. A write would
+        // reveal that the group is deleted, so the stored state is read instead.
         if has_work {
             self.storing.verify(now);
         }

@@ -31,7 +31,7 @@ enum Stage {
     Loading,
     /// The stored state has no start offset.
     Resolving,
-    /// It searches for a timestamp below this high watermark.
+    /// A lookup searches for a timestamp below this high watermark.
     LookingUp(Offset),
     /// The start offset is being written. Kafka keeps it in memory, so its next load at `latest` skips the records in between.
     Starting,

@@ -38,7 +38,7 @@ pub struct AutoCreation {
     /// The quorum's voters.
     pub voters: Vec<NodeId>,
     pub rejection: LatestRejection,
-    /// Each with the client whose rights and quota apply, if any.
+    /// The unsent requests, each with the client whose rights and quota apply, if any.
     unsent: Vec<(CreateTopicsRequest, Option<Client>)>,
     /// The topics that are unsent or wait for the controller's response.
     pending: BTreeSet<Str>,
@@ -374,7 +374,8 @@ fn internal(
     keys: InternalKeys,
     fixed: &[(&'static str, &'static str)],
 ) -> CreatableTopic {
-    // The request never leaves it open, for which Kafka's controller would choose one replica.
+    // The request never leaves the factor open, because Kafka's controller would then choose one
+    // replica.
     let explicit_factor = config.explicit(keys.replication_factor);
     let factor = explicit_factor.unwrap_or(unset_factor as i64);
     // With the default minimum of 2, either of two brokers would stop the topic. The cluster's

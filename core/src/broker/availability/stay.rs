@@ -1,11 +1,12 @@
 //! How long a corrupt replica stays after it has returned to the ISR, because its repair could not
 //! have finished.
 //!
-//! Two that have left together return together, and would do so over and over. So each waits before
-//! it leaves again, the longer the later it is in the assignment.
+//! Two replicas that have left together return together, and would do so over and over. So each
+//! replica waits before it leaves again. The later it is in the assignment, the longer it waits.
 //!
-//! Two that both have an unreadable batch would also hand the leadership back and forth. Each change
-//! shrinks the ISR, and cancels the check that another repair needs. So each leads for a while.
+//! Two replicas that both have an unreadable batch would also hand the leadership back and forth.
+//! Each change shrinks the ISR, and cancels the check that another repair needs. So each replica
+//! leads for a while.
 
 use std::time::Duration;
 

@@ -51,7 +51,8 @@ impl StuckGroups {
     /// Takes a complete scan. Returns the queries whose results [`StuckGroups::on_results`] needs.
     pub fn observe(&mut self, now: Duration, gauges: &Gauges) -> Vec<OffsetQuery> {
         let mut previous = std::mem::take(&mut self.suspects);
-        // Without a commit, a healthy consumer that has started at the end looks the same.
+        // Skips the partitions without a commit: there, a healthy consumer that has started at the
+        // end looks like a stuck consumer.
         let rows = gauges.offsets.iter();
         for row in rows.filter(|row| row.is_consumed && row.offset >= 0 && row.lag != Some(0)) {
             let Some(topic) = row.topic_id else { continue };
@@ -73,7 +74,7 @@ impl StuckGroups {
         self.plan_searches(now)
     }
 
-    /// Takes the results that the node has for those queries.
+    /// Takes the results that the node has for the queries that `observe` has returned.
     pub fn on_results(&mut self, now: Duration, node: &Node) {
         for key in std::mem::take(&mut self.searched) {
             let Some(suspect) = self.suspects.get_mut(&key) else {
@@ -93,7 +94,7 @@ impl StuckGroups {
                     next: end.max(log_start),
                     due: now + SEARCH_INTERVAL,
                 },
-                // The scrape has run out of time or budget, so this one stays overdue.
+                // The scrape has run out of time or budget, so this suspect's search stays overdue.
                 None => suspect.state,
             };
         }

@@ -21,7 +21,7 @@ const RESTARTS_MAX: u32 = 3;
 /// One of the two histories that a partition can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It gets the next cut.
+    /// The history that gets the next cut.
     Current,
     /// A new copy, which replaces the current one.
     Successor,
@@ -32,7 +32,7 @@ pub struct Histories {
     pub point: Point,
     /// The partitions whose last fetch has failed.
     pub errors: BTreeMap<TopicPartition, Error>,
-    /// Those among them that cannot be copied. Each survey lets them try again.
+    /// The partitions in `errors` that cannot be copied. Each survey lets them try again.
     pub stopped: BTreeSet<TopicPartition>,
     /// The topics, or single partitions, whose offsets have changed their meaning. The caller takes them.
     pub replaced: Vec<(String, Option<i32>)>,
@@ -88,7 +88,7 @@ impl Histories {
         let listing = &survey.listing;
         for name in BTreeSet::from_iter(listing.topics.keys().chain(listing.problems.keys())) {
             let mut saved = previous.remove(name).unwrap_or_else(|| SavedTopic {
-                // It has no output of the offsets that were read before it existed.
+                // A new topic has no output of the offsets that were read before it existed.
                 groups_survey: survey.number - 1,
                 ..SavedTopic::default()
             });
@@ -148,9 +148,10 @@ impl Histories {
         }
     }
 
-    /// Copies the damaged partitions again. So it does the compacted ones, once their histories have
-    /// doubled in total size and are older than `age_ms`: the backup would otherwise keep every value
-    /// that a key ever had. They share their objects, so one that changes slowly is copied too.
+    /// Copies the damaged partitions again. Also copies the compacted partitions again, once their
+    /// histories have doubled in total size and are older than `age_ms`: the backup would otherwise
+    /// keep every value that a key ever had. Compacted partitions share their objects, so a
+    /// partition that changes slowly is copied too.
     pub fn start_successors(&mut self, now_ms: i64, age_ms: i64) {
         let is_changed = |is_compacted: bool, saved: &SavedPartition| {
             let history = &saved.history;

@@ -38,13 +38,14 @@ pub struct Point {
     pub written_ms: i64,
     /// The newest point in which all topics have the same cut.
     pub last_complete: Option<u64>,
-    /// That point has all records from before this time.
+    /// The point `last_complete` has all records from before this time.
     pub covers_ms: Option<i64>,
     pub topics: BTreeMap<String, SavedTopic>,
     /// The newest group offsets that are safe with every topic, and when they were read.
     pub groups: Groups,
     pub groups_ms: Option<i64>,
-    /// The log starts that were read with them. It is safe to raise those offsets so far.
+    /// The log starts that were read with the group offsets. It is safe to raise the group offsets
+    /// up to these starts.
     #[serde(default)]
     pub groups_starts: Starts,
     pub access: Access,
@@ -53,7 +54,8 @@ pub struct Point {
     /// The number of histories that the backup has started.
     pub histories: u64,
     pub index: Index,
-    /// The indexes that have its extents, oldest first. In version 1, they are all that exist.
+    /// The indexes that have the point's extents, oldest first. In version 1, all existing indexes
+    /// belong to the chain.
     pub chain: Option<Vec<Link>>,
     /// The number of surveys that the backup has begun.
     #[serde(default)]
@@ -68,8 +70,8 @@ pub struct Point {
     pub scrubbed: Scrubbed,
     /// The time by which it expires.
     pub timeline: Option<Timeline>,
-    /// The earlier points that it does not build on, because they were corrupt. One may become
-    /// readable again, for example from a versioned bucket.
+    /// The earlier points that this point does not build on, because they were corrupt. Such a
+    /// point may become readable again, for example from a versioned bucket.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned: Vec<u64>,
 }
@@ -86,7 +88,8 @@ pub struct Shared {
     /// The patterns of selected topics that the user may not describe.
     #[serde(default)]
     pub hidden: Vec<String>,
-    /// The same for groups. The point is still complete: its records do not depend on them.
+    /// The patterns of selected groups that the user may not describe. The point is still complete:
+    /// its records do not depend on them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hidden_groups: Vec<String>,
 }
@@ -120,23 +123,23 @@ pub struct SavedPartition {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct History {
     pub id: HistoryId,
-    /// No earlier index has an extent of it.
+    /// No earlier index has an extent of this history.
     pub first_point: u64,
     pub started_ms: i64,
-    /// It has all records from before this time.
+    /// The history has all records from before this time.
     pub covers_ms: Option<i64>,
     pub cursor: Cursor,
     /// The size of its extents, now and when it first caught up.
     pub bytes: u64,
     pub initial_bytes: u64,
-    /// It has skipped offsets up to this one, which the source had deleted.
+    /// The history has skipped offsets up to this one, which the source had deleted.
     #[serde(default)]
     pub start: i64,
     #[serde(default)]
     pub ledger: Ledger,
     #[serde(default)]
     pub ages: Ages,
-    /// It lacks an extent that cannot be repaired, so it needs a successor.
+    /// The history lacks an extent that cannot be repaired, so it needs a successor.
     #[serde(default)]
     pub is_damaged: bool,
     /// Earlier surveys may have seen another log.
@@ -152,7 +155,7 @@ pub struct History {
 pub struct TopicCut {
     pub topic: Topic,
     pub survey: u64,
-    /// It has all records from before this time.
+    /// The cut has all records from before this time.
     pub covers_ms: i64,
     pub partitions: Vec<PartitionCut>,
 }
@@ -172,7 +175,7 @@ pub struct Reading {
     pub survey: u64,
     pub time_ms: i64,
     pub groups: Groups,
-    /// The log starts and high watermarks that were read after them, by topic.
+    /// The log starts and high watermarks that were read after the group offsets, by topic.
     pub offsets: BTreeMap<String, Vec<Range<i64>>>,
 }
 
@@ -339,7 +342,8 @@ impl Point {
         });
         let is_complete = self.is_complete();
         for (name, saved) in &mut self.topics {
-            // It has no other log starts, so an idle group below these has lost no input.
+            // Version 1 has no other log starts, so an idle group below these starts has lost no
+            // input.
             let starts = saved.partitions.iter().map(SavedPartition::first_offset);
             self.groups_starts.insert(name.clone(), starts.collect());
             saved.cut = saved.copied(time_ms).filter(|_| is_complete);
@@ -379,7 +383,7 @@ impl Split {
 }
 
 impl SavedTopic {
-    /// Everything that is copied of it. `None` if the source has never described it.
+    /// Everything that is copied of the topic. `None` if the source has never described the topic.
     pub fn copied(&self, covers_ms: i64) -> Option<TopicCut> {
         let partitions = self.partitions.iter().map(|saved| {
             let end = saved.history.cursor.end().max(0);
@@ -399,7 +403,7 @@ impl SavedTopic {
 }
 
 impl SavedPartition {
-    /// The log start of its next cut.
+    /// The log start of the partition's next cut.
     pub fn first_offset(&self) -> i64 {
         self.start.max(self.history.start)
     }

@@ -69,7 +69,7 @@ pub struct Survey {
     pub(super) access: Option<Result<Access>>,
     /// The result of [`Source::hidden`], in a survey with groups.
     pub(super) hidden: Vec<String>,
-    /// The same for [`Source::hidden_groups`].
+    /// The result of [`Source::hidden_groups`], in a survey with groups.
     pub(super) hidden_groups: Vec<String>,
 }
 
@@ -127,7 +127,8 @@ impl SurveyRequest {
         survey.read_pass(source, Bound::End, |marks, offset| marks.after = offset);
         survey.reject_changed(source.shapes()?);
         survey.access = survey.groups.is_some().then(|| source.access());
-        // It comes last, so that it reveals a cluster that was replaced during the survey.
+        // The founding id comes last, so that it reveals a cluster that was replaced during the
+        // survey.
         survey.founding_id = source.founding_id()?;
         Ok(survey)
     }

@@ -66,7 +66,8 @@ impl Connector {
         } else {
             builder()?.tls_certs_merge(roots()).build()
         };
-        // The system may have no roots. If it has, a proxy or a source of credentials may need them.
+        // The system may have no roots. If it has some, a proxy or a source of credentials may need
+        // them.
         if client.is_err() && self.is_plaintext && options.is_on(Key::AllowHttp)? {
             client = builder()?.tls_certs_only(roots()).build();
         }

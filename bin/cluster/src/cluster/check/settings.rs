@@ -101,7 +101,8 @@ pub fn check_brokers(cluster: &Inventory, report: &mut Report) {
         let (config, rejected) = validate(broker);
         let mut errors = Vec::from_iter(config.iter().flat_map(|config| leaks(config, broker)));
         errors.extend(config.iter().flat_map(|config| omissions(config, &files)));
-        // A broker that runs Trialog has passed the rest at its start, with values and options that it does not show.
+        // A broker that runs Trialog has passed the remaining checks at its start, with values and
+        // options that it does not show.
         if !broker.is_trialog {
             errors.extend(rejected);
             errors.extend(

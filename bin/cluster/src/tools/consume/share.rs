@@ -48,7 +48,7 @@ fn consume(args: &Args, client: &mut Client, member: &mut ShareMember) -> Result
         let outcomes =
             (!args.read_uncommitted).then(|| await_outcomes(client, member, &deliveries));
         let outcomes = outcomes.transpose()?;
-        // After a signal, some can be unknown. All records are then released.
+        // After a signal, some outcomes can be unknown. All records are then released.
         if outcomes.as_ref().and_then(Outcomes::awaited).is_none() {
             for delivery in &mut deliveries {
                 delivery.processed_below =
@@ -94,7 +94,7 @@ fn await_outcomes(
 }
 
 /// Prints up to `remaining` acquired records, and returns the first offset that it has not reached.
-/// With `outcomes`, it skips those of aborted transactions.
+/// With `outcomes`, it skips the records of aborted transactions.
 fn print(
     args: &Args,
     out: &mut impl Write,

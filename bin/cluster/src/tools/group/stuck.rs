@@ -11,12 +11,12 @@ use crate::lag::{self, Backlog, Lookahead, Progress, Readable};
 
 #[derive(Serialize)]
 pub struct Verdict {
-    /// `None` if that is unknown.
+    /// Whether the group is stuck; `None` if that is unknown.
     stuck: Option<bool>,
     stuck_partitions: Vec<String>,
-    /// It has no commit in any of them, so it may be healthy.
+    /// The group has no commit in any of the stuck partitions, so it may be healthy.
     stuck_without_commit: bool,
-    /// The least time for which they have been stuck.
+    /// The least time for which these partitions have been stuck.
     #[serde(skip)]
     time: Duration,
     /// Why `stuck` is unknown although the group commits nothing; otherwise empty.

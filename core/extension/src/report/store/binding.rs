@@ -56,7 +56,7 @@ pub enum Obstacle {
 pub struct Sample {
     /// The copies that were looked for. Zero if the cluster has none.
     pub sampled: usize,
-    /// Those that were found with their recorded size.
+    /// The sampled copies that were found with their recorded size.
     pub found: usize,
 }
 
@@ -78,7 +78,7 @@ pub struct ObservedClaim {
     pub fingerprint: Option<u64>,
     /// The end of the first read with this result.
     pub from_ms: i64,
-    /// The start of the last one.
+    /// The start of the last read with this result.
     pub until_ms: i64,
 }
 

@@ -81,7 +81,7 @@ pub fn exceeds_max_lag(config: &LogConfig, segment: &Segment, now: ExpiryTime) -
     let first_ms = match segment.first_timestamp {
         Some(first @ 1..) => first,
         Some(_) => segment.created.0,
-        // A restart does not load it for a rolled segment.
+        // A restart does not load the first timestamp of a rolled segment.
         None => return config.max_compaction_lag_ms < i64::MAX,
     };
     let idle_ms = now.written_age_ms(segment.modified.0);

@@ -38,7 +38,7 @@ impl Log {
     }
 
     /// Rolls the active segment once it exceeds `max.compaction.lag.ms`. No pass touches it before
-    /// that, and an idle partition has no write that would roll it. KIP-354.
+    /// the roll, and an idle partition has no write that would roll it. KIP-354.
     ///
     /// A backfill exceeds the lag as it arrives. So this rolls at most once within that time, or
     /// each of the cleaner's checks would start a pass over the entire log.

@@ -330,7 +330,7 @@ impl Log {
                 self.sync.note_writeback(self.data.offsets.end);
                 self.schedule_sync(cx, io);
             }
-            // If that fails, the next check tries again.
+            // If the start cannot advance, the next check tries again.
             Decision::AdvanceStart(to, reason) => {
                 retention::report(cx, &self.data, &decision, check);
                 let offsets = self.data.log_start()..to;

@@ -186,7 +186,7 @@ impl Log {
                 .blocks
                 .reserve(data.id(), next.from, cx.now.mono, io.cold_bytes())
         {
-            // It stays at its offset, so that the request finds it.
+            // The read ahead stays at its offset, so that the next request finds the block.
             let read = Read {
                 skips_empty: false,
                 block_bytes_max: BLOCK_BYTES_MAX as u32,
@@ -199,8 +199,8 @@ impl Log {
         }
     }
 
-    /// Reads the first batch for no reader, if its segment is corrupt below the log start. The damage
-    /// may reach beyond that, and then still counts.
+    /// Reads the first batch for no reader, if its segment is corrupt below the log start. The
+    /// damage may reach beyond the log start, and then still counts.
     pub(super) fn probe_start(&mut self, cx: &mut Cx<'_>, io: &mut Io) {
         let (from, end) = (self.data.offsets.start, self.data.offsets.end);
         if let Some(index) = self.data.segment_at(from)

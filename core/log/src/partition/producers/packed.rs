@@ -156,7 +156,8 @@ enum Kind {
     Offset,
     Sequence,
     OffsetDelta,
-    /// The number of batches, that of inherited ones, and whether a marker's offset follows.
+    /// The number of batches, the number of inherited batches, and whether a marker's offset
+    /// follows.
     Shape,
 }
 

@@ -32,7 +32,7 @@ pub(super) struct ProducerTable {
 #[derive(Clone, Debug, Default)]
 struct Unpacked {
     producer: Producer,
-    /// It has not changed since the last packing.
+    /// The producer has not changed since the last packing.
     is_idle: bool,
 }
 

@@ -61,7 +61,7 @@ pub struct Fetches {
     satisfied: Vec<RequestId>,
     /// The sessions of the last [`Fetches::mark_sessions`], each with its key of the partition.
     marked: Vec<(i32, FetchKey)>,
-    /// Only for open connections whose last fetch has left any.
+    /// The hints of each open connection whose last fetch has left any.
     hints: BTreeMap<ConnId, Hints>,
     throttling: LeaderThrottle,
     acl_cache: AclCache,
@@ -117,7 +117,8 @@ impl Fetches {
             self.selects_by_rack && reader.takes_any_replica() && !request.rack_id.is_empty();
         let skips_at_end = !reader.is_follower() && !may_redirect;
         let session = request::session_request(ctx.version, request, has_precedence, skips_at_end);
-        // The client has given up on its previous fetch, so the partitions of that one are due again.
+        // The client has given up on its previous fetch, so the partitions of that fetch are due
+        // again.
         if let Some(earlier) = self
             .session_waits
             .get(&session.id)

@@ -40,7 +40,7 @@ impl PendingFetch {
         let slot = &mut self.slots[index];
         slot.reading = None;
         match outcome {
-            // It has joined a read ahead, whose block is not limited by this reservation.
+            // The read has joined a read ahead, whose block is not limited by this reservation.
             Ok(records) if !self.memory.covers(records.parts.len()) => {
                 self.on_large_batch(records.parts.len() as u32);
             }

@@ -43,10 +43,10 @@ pub struct PendingFetch {
     /// If negative, reading a partition that has records fails.
     pub(super) max_bytes: i64,
     pub(super) phase: FetchPhase,
-    /// The end of its long poll.
+    /// The end of the fetch's long poll.
     pub(super) poll_deadline: Instant,
     pub(super) may_wait: bool,
-    /// Its connection also serves a member of a group.
+    /// The fetch's connection also serves a member of a group.
     pub(super) delays_heartbeats: bool,
     pub(super) slots: Vec<Slot>,
     pub(super) memory: FetchMemory,
@@ -54,7 +54,7 @@ pub struct PendingFetch {
     pub(super) has_committed: bool,
     /// The follower's offset, log start or broker epoch is below that of its previous fetch.
     pub(super) has_regressed: bool,
-    /// The budget for requests pays for its waits already.
+    /// The budget for requests pays for the fetch's waits already.
     has_waited: bool,
     /// The slots before this index have reported the follower's progress.
     reported: usize,
@@ -223,7 +223,8 @@ impl PendingFetch {
         self.has_waited = true;
     }
 
-    /// The further memory that it needs while waiting, if significant. A fetch in a session is always small.
+    /// The further memory that the fetch needs while waiting, if significant. A fetch in a session
+    /// is always small.
     fn waiting_bytes(&self) -> u64 {
         let partitions = self.slots.len();
         if partitions > PARTITIONS_PER_FETCH && !self.has_waited {
