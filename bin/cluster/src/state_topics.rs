@@ -76,7 +76,7 @@ pub struct Replication {
 /// How a topic depends on a single broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Weakness {
-    /// It has no other replica.
+    /// The topic has only one replica.
     OneReplica,
     /// The minimum ISR needs every replica.
     NoSpareReplica,

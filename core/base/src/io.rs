@@ -164,9 +164,9 @@ impl Component {
 /// This node's side of a SASL exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaslRole {
-    /// It authenticates a client of a listener.
+    /// The node authenticates a client of a listener.
     Server(ListenerId, Mechanism),
-    /// It logs in to another node.
+    /// The node logs in to another node.
     Client(Channel),
 }
 
@@ -559,7 +559,8 @@ pub struct Cx<'a> {
     pub now: Now,
     /// The time by which things expire.
     pub expiry: ExpiryTime,
-    /// The machine's own wall clock, which dates its files. `now` has another if this one is wrong.
+    /// The machine's own wall clock, which dates its files. `now` has another time if this clock is
+    /// wrong.
     pub machine_wall: WallMs,
     /// Collects effects and events.
     pub out: &'a mut Effects,

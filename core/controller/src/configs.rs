@@ -332,9 +332,9 @@ impl Controller {
     }
 }
 
-/// Protects the properties that hold the controller's state. Without its own, self-healing would
-/// leave its throttles behind. AlterConfigs replaces all properties, so its clients may send back
-/// an older value of the state. It keeps its value then.
+/// Protects the properties that hold the controller's state. Without its property, self-healing
+/// would leave its throttles behind. AlterConfigs replaces all properties, so its clients may send
+/// back an older value of the state. The property then keeps its current value.
 fn keep_controller_state(
     alteration: &Alteration,
     before: &BTreeMap<String, String>,

@@ -28,7 +28,8 @@ pub(super) struct Held<R> {
     pub(super) end: Offset,
     pub(super) deadline: Instant,
     pub(super) replies: Vec<(Waiter, R)>,
-    /// Its length is the memory of `replies`. It starts where that of the previous entry ends.
+    /// A range whose length is the memory of `replies`. It starts where the range of the previous
+    /// entry ends.
     pub(super) bytes: Range<usize>,
 }
 

@@ -17,7 +17,7 @@ use trialog_wire::ids::Uuid;
 /// Why a partition moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// It has a replica on a dead broker, or in a dead log directory.
+    /// The partition has a replica on a dead broker, or in a dead log directory.
     DeadBroker,
     /// A broker lacks its share of the replicas.
     NewBroker,
@@ -167,7 +167,7 @@ pub struct Waiting {
     pub obstacle: Obstacle,
     /// Their number.
     pub partitions: usize,
-    /// The topic and the index of one of them.
+    /// The topic and the index of one waiting partition.
     pub example: (Uuid, i32),
 }
 
@@ -191,7 +191,7 @@ pub struct State {
     pub dead: BTreeSet<i32>,
     /// The brokers that have recently given up a new replica, for lack of space or of a directory.
     pub full: BTreeSet<i32>,
-    /// Those of `full` that have not reported enough free space since.
+    /// The brokers in `full` that have not reported enough free space since.
     pub short_of_space: BTreeSet<i32>,
     /// Moves for a new broker have begun, and continue until the counts are even.
     pub is_rebalancing: bool,

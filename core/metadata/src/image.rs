@@ -490,7 +490,7 @@ impl Image {
 
     fn set_feature(&mut self, record: FeatureLevelRecord, delta: &mut Delta) {
         delta.features = true;
-        // The quorum keeps this one itself, in a control record.
+        // The quorum keeps this feature itself, in a control record.
         if record.name == features::KRAFT_VERSION {
             return;
         }

@@ -216,7 +216,8 @@ impl Quorum {
             && (self.is_surveying() || self.reports.awaited(&self.membership).contains(&from))
             && let Some(voter) = self.voters().get(from).map(|voter| voter.key)
         {
-            // A voter that does not know of its addition sends no pre-votes. Its grant shows that its log is no longer than this one.
+            // A voter that does not know of its addition sends no pre-votes. Its grant shows that
+            // its log is no longer than this node's log.
             self.on_voter_report(cx, store, voter, end);
         }
         let is_from_leader =

@@ -549,7 +549,8 @@ impl Quorum {
         let diverging = &partition.diverging_epoch;
         let local_end = store.epoch_end(log, LeaderEpoch(diverging.epoch)).offset;
         let common_end = Offset(diverging.end_offset).min(local_end.max(Offset(0)));
-        // A leader never loses records of its own epoch, so this one has reused the epoch. Only an observer can outlive a history.
+        // A leader never loses records of its own epoch, so this leader has reused the epoch. Only
+        // an observer can outlive a history.
         let is_reused = diverging.epoch == self.state.epoch().0 && !self.is_voter();
         mutate!(cx.mutants, Mutant::TruncateWithinLeaderEpoch => let is_reused = false);
         if is_reused

@@ -32,7 +32,7 @@ use crate::instrumentation::Mutant;
 
 /// The wait for a server that neither accepts nor refuses the connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same with TLS, where a connection opens only after the handshake.
+/// The wait for a server with TLS, where a connection opens only after the handshake.
 const TLS_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The wait for a server that has accepted it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -52,9 +52,9 @@ struct Taken {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Writing {
-    /// It is being encoded batch by batch.
+    /// The snapshot is being encoded batch by batch.
     Encoding(SnapshotId, Box<CheckpointWriter>),
-    /// It is being written to disk.
+    /// The snapshot is being written to disk.
     Storing(SnapshotId, ReadId),
 }
 

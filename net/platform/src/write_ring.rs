@@ -28,7 +28,7 @@ pub trait WriteRing: Send {
 pub struct RingWrite {
     /// Unique among the writes in flight.
     pub id: u64,
-    /// It was opened for direct I/O.
+    /// The file, which was opened for direct I/O.
     pub descriptor: Arc<OwnedFd>,
     /// The position in the file.
     pub at: u64,

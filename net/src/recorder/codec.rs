@@ -367,7 +367,7 @@ impl Item for KeyMap {
     }
 }
 
-/// They are left out for the same reason.
+/// The missing records are left out for the same reason as a `KeyMap`.
 impl Item for MissingRecords {
     fn put(&self, _: &mut Writer) {}
     fn take(_: &mut Reader<'_>) -> Result<MissingRecords, Torn> {
@@ -410,7 +410,7 @@ macro_rules! newtypes {
 }
 newtypes!(ConnId DirId Instant LeaderEpoch ListenerId Offset ProducerId Secret Uuid WallMs);
 
-/// It ends the first chunk, so `journal_dir` can be absent.
+/// `Boot` ends the first chunk, so `journal_dir` can be absent.
 impl Item for Boot {
     fn put(&self, to: &mut Writer) {
         let Boot {

@@ -35,7 +35,7 @@ const REVIEW_TIME: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy)]
 enum Scope {
     Ours,
-    /// Also those of self-healing, which Kafka's controller leaves behind.
+    /// Also the throttles of self-healing, which Kafka's controller leaves behind.
     WithLeftovers,
 }
 

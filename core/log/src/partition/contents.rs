@@ -88,7 +88,7 @@ pub struct Contents {
     pub offsets: Offsets,
     /// In ascending order. An online log has at least one, and the last is active.
     pub segments: Vec<Segment>,
-    /// One for each of the last segments whose file does not durably exist yet, oldest first.
+    /// One roll for each of the last segments whose file does not durably exist yet, oldest first.
     pub pending_rolls: VecDeque<PendingRoll>,
     pub holes: Holes,
     pub corruption: Corruption,
@@ -409,7 +409,8 @@ impl Contents {
         index.filter(|index| index.is_partial())
     }
 
-    /// The first segment from `base` on that `read` does not [skip](Read::skips_empty). Moves the start of the read past the others.
+    /// The first segment from `base` on that `read` does not [skip](Read::skips_empty). Moves the
+    /// start of the read past the skipped segments.
     pub fn skip_empty_segments(&self, mut base: Offset, read: &mut Read) -> Offset {
         while read.skips_empty
             && self

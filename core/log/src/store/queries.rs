@@ -46,7 +46,7 @@ impl LogStore {
             .map(|log| log.identity().id)
     }
 
-    /// The same logs, each with its offsets.
+    /// The logs that are not deleted, each with its offsets.
     pub fn extents(&self) -> impl Iterator<Item = (LogId, Extent)> + '_ {
         self.logs.iter().filter(|log| !log.is_deleted()).map(|log| {
             let offsets = log.offsets();

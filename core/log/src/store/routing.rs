@@ -163,7 +163,7 @@ impl LogStore {
                 if !is_rejected {
                     let mut journaled = journaled.unwrap_or_default();
                     if !journaled.entries.is_empty() {
-                        // Its sync round writes the journal mark that voids these entries.
+                        // The log's sync round writes the journal mark that voids these entries.
                         io.ops.unchanged.take(id);
                         if has_outdated_entries(io, &dirs[log.dir()], log) {
                             journaled.entries.clear();

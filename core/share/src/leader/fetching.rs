@@ -24,7 +24,7 @@ pub struct Fetch {
     pub received_at: Instant,
     /// Its `min_bytes`.
     pub min_bytes: usize,
-    /// What it needs beyond the records of the partitions before this one.
+    /// What the fetch needs beyond the records of the partitions before this one.
     pub demand: Demand,
 }
 

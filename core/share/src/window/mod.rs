@@ -42,7 +42,7 @@ enum Status {
         until: Instant,
     },
     Accepted,
-    /// It waits for its dead letter.
+    /// The record waits for its dead letter.
     Archiving {
         is_rejected: bool,
     },
@@ -97,7 +97,7 @@ impl Run {
     fn stored(&self) -> StateRange {
         let (state, count) = match self.status {
             Status::Available => (code::AVAILABLE, self.count),
-            // It was acquired again before its release was written.
+            // The record was acquired again before its release was written.
             Status::Acquired { .. } => (code::AVAILABLE, self.count - 1),
             Status::Accepted => (code::ACKNOWLEDGED, self.count),
             Status::Archiving { .. } => (code::ARCHIVING, self.count),
@@ -123,7 +123,7 @@ pub(crate) struct Exhausted {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Window {
     start: i64,
-    /// They follow each other from `start` on, and the first is not complete.
+    /// The runs follow each other from `start` on, and the first is not complete.
     runs: Vec<Run>,
     /// The write of the last change. `committed <= started <= needed <= started + 1`.
     needed: WriteNumber,
@@ -151,7 +151,7 @@ impl Window {
             start: state.start,
             ..Window::default()
         };
-        // They come from another broker, so their order is not taken on trust.
+        // The ranges come from another broker, so their order is not taken on trust.
         let mut ranges = Vec::new();
         merge(&mut ranges, state.ranges, state.start);
         for range in ranges {

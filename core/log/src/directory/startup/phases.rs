@@ -372,9 +372,9 @@ impl Startup {
         log
     }
 
-    /// The journal and frontier files of earlier incarnations. Returns those first that may have the
-    /// batches of an offline log, or the evidence against it, and then the others. `marked` returns
-    /// whether such a log may have the marker of a journal.
+    /// The journal and frontier files of earlier incarnations. Returns first the files that may
+    /// have the batches of an offline log, or the evidence against it, and then the other files.
+    /// `marked` returns whether such a log may have the marker of a journal.
     pub fn inherited_files(&self, marked: impl Fn(JournalId) -> bool) -> (Vec<Name>, Vec<Name>) {
         // A directory that has failed before this phase is never written again.
         let Phase::OpeningLogs(opening) = &self.phase else {

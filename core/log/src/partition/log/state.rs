@@ -93,9 +93,9 @@ pub(super) enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disposal {
     Remove,
-    /// They are kept in a `-stray` directory.
+    /// The files are kept in a `-stray` directory.
     Keep,
-    /// The same, under a name that marks the start of a repair.
+    /// The files are kept in a `-stray` directory, under a name that marks the start of a repair.
     Repair,
 }
 

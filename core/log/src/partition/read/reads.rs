@@ -47,15 +47,15 @@ pub enum Progress {
     Nothing,
     /// The read no longer uses the log's files.
     Ended,
-    /// It has ended with records. Holds the read that would continue after them.
+    /// The read has ended with records. Holds the read that would continue after them.
     Served(Read),
-    /// It has ended, and retention has its timestamp.
+    /// The read has ended, and retention has its timestamp.
     MaxTimestampLoaded,
-    /// It has ended, and these reads can resume.
+    /// The rebuild of the indexes has ended, and these reads can resume.
     Rebuilt(Vec<ReadId>),
     /// The log must go offline, with this message.
     Corrupt(String),
-    /// It has ended at a corrupt batch.
+    /// The read has ended at a corrupt batch.
     CorruptBatch {
         /// If it was a rebuild, these reads resume without the new indexes.
         waiting: Vec<ReadId>,
@@ -286,7 +286,8 @@ impl Reads {
                 if !matches!(self.0[&id].goal, Goal::MaxTimestamp) {
                     return self.report_corruption(cx, io, data, id, 0, defect);
                 }
-                // The end of a read repeats the decision of retention, which would start this one again.
+                // The end of a read repeats the decision of retention, which would start this read
+                // again.
                 self.fail(io, id, &ReadError::Damaged(defect.to_owned()));
                 Progress::Nothing
             }
