@@ -15,6 +15,7 @@ use std::task::{Context, Poll};
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use trialog_base::io::Token;
+use trialog_base::work::decoders::Decoders;
 use trialog_base::work::{self, Job, JobResult};
 use trialog_platform::Priority;
 use trialog_wire::wire::batch::{BatchHeader, Compression};
@@ -54,7 +55,11 @@ type Chunk = Vec<(Token, Job)>;
 
 /// Runs jobs. The default has no threads and runs every job inline.
 #[derive(Default)]
-pub struct Work(Option<Workers>);
+pub struct Work {
+    workers: Option<Workers>,
+    /// For the inline jobs.
+    decoders: Decoders,
+}
 
 struct Workers {
     inline_budget: usize,
@@ -68,8 +73,8 @@ struct Workers {
     _large_jobs: Pool<Chunk>,
 }
 
-#[derive(Clone)]
 struct JobWorker {
+    decoders: Decoders,
     results: UnboundedSender<Vec<JobCompletion>>,
     /// Takes the jobs that exceed `unpacked_bytes`. `None` for the worker that runs them.
     large_jobs: Option<Arc<Queue<Chunk>>>,
@@ -83,19 +88,21 @@ impl Work {
     /// If a thread cannot start.
     pub fn start(threads: JobThreads, has_spare_cores: bool) -> io::Result<Work> {
         let (sender, results) = unbounded_channel();
-        let unlimited = JobWorker {
-            results: sender.clone(),
+        let results_of_large = sender.clone();
+        let large_jobs = Pool::start("trialog-unpack", 1, move || JobWorker {
+            decoders: Decoders::default(),
+            results: results_of_large.clone(),
             large_jobs: None,
             unpacked_bytes: u64::MAX,
-        };
-        let large_jobs = Pool::start("trialog-unpack", 1, move || unlimited.clone())?;
-        let limited = JobWorker {
-            results: sender,
-            large_jobs: Some(Arc::clone(&large_jobs.queue)),
+        })?;
+        let large_queue = Arc::clone(&large_jobs.queue);
+        let new_worker = move || JobWorker {
+            decoders: Decoders::default(),
+            results: sender.clone(),
+            large_jobs: Some(Arc::clone(&large_queue)),
             unpacked_bytes: threads.unpacked_bytes(),
         };
-        let new_worker = move || limited.clone();
-        Ok(Work(Some(Workers {
+        let workers = Workers {
             inline_budget: if has_spare_cores {
                 HANDOFF_COST
             } else {
@@ -113,13 +120,18 @@ impl Work {
             ],
             results,
             _large_jobs: large_jobs,
-        })))
+        };
+        Ok(Work {
+            workers: Some(workers),
+            decoders: Decoders::default(),
+        })
     }
 
     /// Takes all of `jobs`. Appends the results of inline jobs to `done`; [`Work::poll`] returns the others.
     pub(crate) fn submit(&mut self, jobs: &mut Chunk, done: &mut Vec<JobCompletion>) {
-        let Some(workers) = &mut self.0 else {
-            return done.extend(jobs.drain(..).map(run));
+        let Work { workers, decoders } = self;
+        let Some(workers) = workers else {
+            return done.extend(jobs.drain(..).map(|job| run(job, decoders)));
         };
         let mut budget = workers.inline_budget;
         let mut chunks: [(Chunk, usize); 3] = Default::default();
@@ -127,7 +139,7 @@ impl Work {
             let mut cost = cost(&job);
             if cost <= budget {
                 budget -= cost;
-                match work::run_within(job, INLINE_UNPACKED_BYTES) {
+                match work::run_within(job, decoders, INLINE_UNPACKED_BYTES) {
                     Ok(result) => {
                         done.push((token, result));
                         continue;
@@ -166,7 +178,11 @@ impl Work {
 
     /// Appends the results of the workers to `done`, or wakes `cx` when there are some.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<JobCompletion>) -> Poll<()> {
-        let Some(workers) = self.0.as_mut().filter(|workers| workers.in_flight > 0) else {
+        let Some(workers) = self
+            .workers
+            .as_mut()
+            .filter(|workers| workers.in_flight > 0)
+        else {
             return Poll::Pending;
         };
         let mut chunks = Vec::new();
@@ -182,11 +198,13 @@ impl Worker<Chunk> for JobWorker {
     }
 
     fn run(&mut self, chunks: Vec<Chunk>, _queue: &Arc<Queue<Chunk>>) {
-        let jobs = chunks
-            .into_iter()
-            .flatten()
-            .take_while(|_| !self.results.is_closed());
-        let done = Vec::from_iter(jobs.filter_map(|job| self.run_or_hand_off(job)));
+        let mut done = Vec::new();
+        for job in chunks.into_iter().flatten() {
+            if self.results.is_closed() {
+                return;
+            }
+            done.extend(self.run_or_hand_off(job));
+        }
         if !done.is_empty() {
             // The driver may have ended.
             let _ = self.results.send(done);
@@ -195,11 +213,11 @@ impl Worker<Chunk> for JobWorker {
 }
 
 impl JobWorker {
-    fn run_or_hand_off(&self, (token, job): (Token, Job)) -> Option<JobCompletion> {
+    fn run_or_hand_off(&mut self, (token, job): (Token, Job)) -> Option<JobCompletion> {
         let Some(large_jobs) = &self.large_jobs else {
-            return Some(run((token, job)));
+            return Some(run((token, job), &mut self.decoders));
         };
-        match work::run_within(job, self.unpacked_bytes) {
+        match work::run_within(job, &mut self.decoders, self.unpacked_bytes) {
             Ok(result) => Some((token, result)),
             Err(job) => {
                 large_jobs.push([vec![(token, job)]]);
@@ -209,8 +227,8 @@ impl JobWorker {
     }
 }
 
-fn run((token, job): (Token, Job)) -> JobCompletion {
-    (token, work::run(job))
+fn run((token, job): (Token, Job), decoders: &mut Decoders) -> JobCompletion {
+    (token, work::run_with(job, decoders))
 }
 
 /// Estimates the CPU time of a job, in bytes of uncompressed records to validate.
@@ -279,7 +297,12 @@ mod tests {
     }
 
     fn receive(work: &mut Work) -> Vec<JobCompletion> {
-        work.0.as_mut().unwrap().results.blocking_recv().unwrap()
+        work.workers
+            .as_mut()
+            .unwrap()
+            .results
+            .blocking_recv()
+            .unwrap()
     }
 
     fn threads(count: usize) -> JobThreads {

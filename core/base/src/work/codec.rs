@@ -44,28 +44,34 @@ pub fn decoder(compression: Compression, data: &Bytes) -> io::Result<Box<dyn Rea
 }
 
 /// A [`decoder`] that subtracts its output from `budget`, and fails when that reaches 0.
-pub fn decoder_within(
+pub fn decoder_within<'a>(
     compression: Compression,
     data: &Bytes,
-    budget: &mut u64,
-) -> io::Result<impl Read> {
+    budget: &'a mut u64,
+) -> io::Result<Budgeted<'a>> {
     let inner = decoder(compression, data)?;
     Ok(Budgeted { inner, budget })
 }
 
-struct Budgeted<'a> {
+/// The result of [`decoder_within`].
+pub struct Budgeted<'a> {
     inner: Box<dyn Read>,
     budget: &'a mut u64,
 }
 
 impl Read for Budgeted<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let n = self.inner.read(out)?;
-        *self.budget = self.budget.saturating_sub(n as u64);
-        match *self.budget {
-            0 => Err(invalid("the limit for decompressed bytes is exceeded")),
-            _ => Ok(n),
-        }
+        let len = self.inner.read(out)?;
+        charge(self.budget, len).map(|()| len)
+    }
+}
+
+/// Subtracts `len` decompressed bytes from `budget`, and fails when that reaches 0.
+pub(super) fn charge(budget: &mut u64, len: usize) -> io::Result<()> {
+    *budget = budget.saturating_sub(len as u64);
+    match *budget {
+        0 => Err(invalid("the limit for decompressed bytes is exceeded")),
+        _ => Ok(()),
     }
 }
 
@@ -86,49 +92,68 @@ impl Read for Limited {
     }
 }
 
-/// Snappy as Kafka's Java client reads it: xerial's framing, else all of it as one raw block.
-struct SnappyReader {
+/// The compressed blocks of snappy as Kafka's Java client finds them: xerial's framing, else all of
+/// the data as one raw block.
+pub(super) struct SnappyBlocks {
     input: Bytes,
-    framed: bool,
-    block: Vec<u8>,
-    at: usize,
+    is_framed: bool,
 }
 
-impl SnappyReader {
-    fn new(mut input: Bytes) -> SnappyReader {
-        let framed = input.len() >= XERIAL_HEADER_LEN && input[..8] == XERIAL_MAGIC;
-        if framed {
+impl SnappyBlocks {
+    pub(super) fn new(mut input: Bytes) -> SnappyBlocks {
+        let is_framed = input.len() >= XERIAL_HEADER_LEN && input[..8] == XERIAL_MAGIC;
+        if is_framed {
             input.advance(XERIAL_HEADER_LEN);
         }
-        SnappyReader {
-            input,
-            framed,
-            block: Vec::new(),
-            at: 0,
-        }
+        SnappyBlocks { input, is_framed }
     }
 
-    fn next_block(&mut self) -> io::Result<()> {
-        let len = if self.framed {
-            if self.input.len() < 4 {
-                return Err(invalid("a snappy block is truncated"));
-            }
-            let len = self.input.get_i32();
+    fn split_block(&mut self) -> io::Result<Bytes> {
+        let truncated = || invalid("a snappy block is truncated");
+        let len = if self.is_framed {
+            let len = self.input.try_get_i32().map_err(|_| truncated())?;
             usize::try_from(len).map_err(|_| invalid("a snappy block has a negative length"))?
         } else {
             self.input.len()
         };
         if len > self.input.len() {
-            return Err(invalid("a snappy block is truncated"));
+            return Err(truncated());
         }
-        let compressed = self.input.split_to(len);
-        let size = snap::raw::decompress_len(&compressed)?;
+        Ok(self.input.split_to(len))
+    }
+}
+
+impl Iterator for SnappyBlocks {
+    type Item = io::Result<Bytes>;
+
+    fn next(&mut self) -> Option<io::Result<Bytes>> {
+        (!self.input.is_empty()).then(|| self.split_block())
+    }
+}
+
+struct SnappyReader {
+    blocks: SnappyBlocks,
+    block: Vec<u8>,
+    at: usize,
+}
+
+impl SnappyReader {
+    fn new(input: Bytes) -> SnappyReader {
+        SnappyReader {
+            blocks: SnappyBlocks::new(input),
+            block: Vec::new(),
+            at: 0,
+        }
+    }
+
+    fn decompress(&mut self, compressed: &[u8]) -> io::Result<()> {
+        let size = snap::raw::decompress_len(compressed)?;
         // Three bytes expand to at most 64. A larger declared size is invalid, and must not be allocated.
         if size > compressed.len().saturating_mul(22).saturating_add(64) {
             return Err(invalid("a snappy block claims an impossible size"));
         }
         self.block.resize(size, 0);
-        snap::raw::Decoder::new().decompress(&compressed, &mut self.block)?;
+        snap::raw::Decoder::new().decompress(compressed, &mut self.block)?;
         self.at = 0;
         Ok(())
     }
@@ -137,10 +162,10 @@ impl SnappyReader {
 impl Read for SnappyReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         while self.at == self.block.len() {
-            if self.input.is_empty() {
+            let Some(compressed) = self.blocks.next() else {
                 return Ok(0);
-            }
-            self.next_block()?;
+            };
+            self.decompress(&compressed?)?;
         }
         let n = out.len().min(self.block.len() - self.at);
         out[..n].copy_from_slice(&self.block[self.at..self.at + n]);

@@ -32,6 +32,31 @@ pub(super) fn decoder(frame: &Bytes) -> io::Result<impl Read + use<>> {
     Ok(FrameDecoder::new(input.reader()))
 }
 
+/// Decompresses a frame as Kafka's Java client and librdkafka write it, and returns the length of
+/// the output. `None` if the frame has another form, is corrupt, or does not fit into `out`.
+pub(super) fn decode_usual(frame: &[u8], out: &mut [u8]) -> Option<usize> {
+    // Independent blocks of 64 KiB, without checksums or a content size.
+    const HEADER: [u8; HEADER_LEN_MIN] = [0x04, 0x22, 0x4D, 0x18, 0x60, 0x40, 0x82];
+    const BLOCK_BYTES: usize = 64 * 1024;
+    let (mut input, mut len) = (frame.strip_prefix(&HEADER)?, 0);
+    loop {
+        let word = input.try_get_u32_le().ok()?;
+        if word == END_MARK {
+            return input.is_empty().then_some(len);
+        }
+        let block = input.split_off(..(word & !UNCOMPRESSED) as usize)?;
+        let end = out.len().min(len + BLOCK_BYTES);
+        let free = &mut out[len..end];
+        let written = if word & UNCOMPRESSED == 0 {
+            lz4_flex::block::decompress_into(block, free).ok()?
+        } else {
+            free.get_mut(..block.len())?.copy_from_slice(block);
+            block.len()
+        };
+        len += Some(written).filter(|written| *written > 0 && block.len() <= BLOCK_BYTES)?;
+    }
+}
+
 /// The uncompressed blocks without bytes that precede the end mark.
 ///
 /// The format allows them anywhere, but the decoder rejects them all. Java takes the first empty

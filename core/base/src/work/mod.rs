@@ -6,6 +6,7 @@ pub mod clean;
 pub mod codec;
 pub mod dead_letters;
 pub mod decoded;
+pub mod decoders;
 mod find;
 mod lz4;
 mod messages;
@@ -27,6 +28,7 @@ use trialog_wire::ids::{Offset, ProducerId};
 
 use crate::config::log::{BATCH_MAX, LogConfig, TimestampType};
 use crate::time::WallMs;
+use decoders::Decoders;
 pub use messages::{Message, each as each_message};
 pub use prepare::{PreparedProduce, Received, RecordsSummary, SHARED_BODY_BYTES_MIN, needs_copy};
 pub use spans::BatchSpan;
@@ -323,24 +325,30 @@ pub enum ScanRest {
 
 /// Runs a job to its end. Cost is proportional to the job's bytes (decompressed, bounded by the job's limits).
 #[must_use]
-pub fn run(mut job: Job) -> JobResult {
+pub fn run(job: Job) -> JobResult {
+    run_with(job, &mut Decoders::default())
+}
+
+/// Like [`run`], but faster for a thread that keeps its `decoders`.
+#[must_use]
+pub fn run_with(mut job: Job, decoders: &mut Decoders) -> JobResult {
     let mut unlimited = u64::MAX;
-    execute(&mut job, &mut unlimited)
+    execute(&mut job, decoders, &mut unlimited)
 }
 
 /// Runs a job if it decompresses fewer than `unpacked` bytes, and otherwise returns the job. A few kilobytes may expand to gigabytes, which
 /// only decompression reveals.
-pub fn run_within(mut job: Job, unpacked: u64) -> Result<JobResult, Job> {
+pub fn run_within(mut job: Job, decoders: &mut Decoders, unpacked: u64) -> Result<JobResult, Job> {
     let mut budget = unpacked;
-    let result = execute(&mut job, &mut budget);
+    let result = execute(&mut job, decoders, &mut budget);
     // The result of a job that exhausted its budget is invalid.
     if budget == 0 { Err(job) } else { Ok(result) }
 }
 
-fn execute(job: &mut Job, budget: &mut u64) -> JobResult {
+fn execute(job: &mut Job, decoders: &mut Decoders, budget: &mut u64) -> JobResult {
     match job {
         Job::Validate { records, rules } => {
-            JobResult::Validated(validate::validate(records, rules, budget))
+            JobResult::Validated(validate::validate(records, rules, decoders, budget))
         }
         Job::Scan { block } => JobResult::Scanned(scan::scan(block)),
         Job::SkipCorruption { block, offsets } => {

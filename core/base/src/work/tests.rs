@@ -124,8 +124,15 @@ fn a_job_that_exceeds_its_budget_is_returned() {
             from: Offset(0),
         };
         for job in [validate, find] {
-            assert_eq!(run_within(job.clone(), 50_000), Err(job.clone()));
-            assert_eq!(run_within(job.clone(), 200_000), Ok(run(job)), "{codec:?}");
+            assert_eq!(
+                run_within(job.clone(), &mut Default::default(), 50_000),
+                Err(job.clone())
+            );
+            assert_eq!(
+                run_within(job.clone(), &mut Default::default(), 200_000),
+                Ok(run(job)),
+                "{codec:?}"
+            );
         }
     }
 }

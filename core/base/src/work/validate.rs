@@ -12,7 +12,8 @@ use trialog_wire::batch::{
 };
 use trialog_wire::ids::Offset;
 
-use super::codec::{compress, decoder_within};
+use super::codec::compress;
+use super::decoders::{Decoders, Plain};
 use super::records::{RecordError, Records, Source, Window};
 use super::{RecordsFault, RecordsFaultKind, TimestampType, ValidBatch, ValidateRules};
 
@@ -32,6 +33,7 @@ fn fault(kind: RecordsFaultKind, message: impl Into<String>) -> RecordsFault {
 pub fn validate(
     records: &Bytes,
     rules: &ValidateRules,
+    decoders: &mut Decoders,
     budget: &mut u64,
 ) -> Result<ValidBatch, RecordsFault> {
     let mut header = only_batch(records)?;
@@ -61,11 +63,11 @@ pub fn validate(
     let (payload, budget_before) = (records.slice(HEADER_LEN..), *budget);
     let max_timestamp = match source_codec {
         Compression::None => check_records(&header, payload.as_ref(), rules)?,
-        codec => {
-            let decoder = decoder_within(codec, &payload, budget)
-                .map_err(|e| bad_records(RecordError::Codec(e)))?;
-            check_records(&header, Window::new(decoder), rules)?
-        }
+        codec => match decoders.open(codec, &payload, budget) {
+            Ok(Plain::Complete(plain)) => check_records(&header, plain, rules)?,
+            Ok(Plain::Stream(decoder)) => check_records(&header, Window::new(decoder), rules)?,
+            Err(error) => return Err(bad_records(RecordError::Codec(error))),
+        },
     };
     if rules.compacted && budget_before - *budget > super::clean::DECOMPRESSED_BYTES_MAX {
         return Err(fault(
@@ -89,7 +91,12 @@ pub fn validate(
     };
     let target = rules.compression.unwrap_or(source_codec);
     let body = if target != source_codec {
-        recompress(&mut header, source_codec, target, &payload, rules, budget)?
+        recompress(
+            &mut header,
+            target,
+            decoders.open(source_codec, &payload, budget),
+            rules,
+        )?
     } else if header == original && rules.detach {
         Bytes::copy_from_slice(&records[PREFIX_LEN..])
     } else if header == original {
@@ -299,16 +306,14 @@ fn stamp(header: &mut BatchHeader, payload: &[u8]) -> Bytes {
 
 fn recompress(
     header: &mut BatchHeader,
-    from: Compression,
     to: Compression,
-    payload: &Bytes,
+    plain: io::Result<Plain<'_>>,
     rules: &ValidateRules,
-    budget: &mut u64,
 ) -> Result<Bytes, RecordsFault> {
     let limit = usize::try_from(rules.max_message_bytes)
         .unwrap_or(0)
         .saturating_sub(HEADER_LEN);
-    let repacked = decoder_within(from, payload, budget)
+    let repacked = plain
         .and_then(|mut plain| compress(to, rules.compression_level, plain.by_ref(), limit))
         .map_err(|error| {
             if error.kind() == io::ErrorKind::FileTooLarge {

@@ -7,7 +7,7 @@ use trialog_wire::batch::{BatchHeader, BatchView, Compression, put_varlong, stor
 use trialog_wire::ids::Offset;
 
 use super::InvalidBatch;
-use crate::work::codec::decoder;
+use crate::work::decoders::Decoders;
 use crate::work::messages;
 use crate::work::records::take_varint;
 
@@ -52,7 +52,7 @@ pub(super) fn batch_at(block: &Bytes, position: usize) -> Result<BatchView, Inva
 }
 
 impl Decoded {
-    pub(super) fn new(batch: &BatchView) -> Result<Decoded, InvalidBatch> {
+    pub(super) fn new(batch: &BatchView, decoders: &mut Decoders) -> Result<Decoded, InvalidBatch> {
         let header = batch.header;
         let codec = header
             .compression()
@@ -62,8 +62,8 @@ impl Decoded {
         }
         let mut records = batch.records();
         if codec != Compression::None && header.count > 0 {
-            let mut plain = Vec::new();
-            decoder(codec, &records)
+            let (mut plain, mut unlimited) = (Vec::new(), u64::MAX);
+            (decoders.open(codec, &records, &mut unlimited))
                 .and_then(|decoder| {
                     decoder
                         .take(DECOMPRESSED_BYTES_MAX + 1)

@@ -13,6 +13,7 @@ use trialog_wire::ids::Offset;
 use super::decode::{CHUNK_RECORDS, Decoded, Record, batch_at};
 use super::{InvalidBatch, MapKeys, Mapped};
 use crate::rng::scale;
+use crate::work::decoders::Decoders;
 
 const HASH_BYTES: usize = 16;
 /// A hash, then the offset relative to `base`, plus one. Zero marks a free slot.
@@ -171,8 +172,9 @@ pub fn map_keys(job: &mut MapKeys) -> Result<Mapped, InvalidBatch> {
     let mut keys = std::mem::take(&mut job.keys);
     let mut table = Vec::from(std::mem::take(&mut keys.table));
     let mut full_at = None;
+    let mut decoders = Decoders::default();
     'batches: for &position in &job.batches {
-        let batch = Decoded::new(&batch_at(&job.block, position as usize)?)?;
+        let batch = Decoded::new(&batch_at(&job.block, position as usize)?, &mut decoders)?;
         for chunk in batch.chunks() {
             let chunk = chunk?;
             for (record, hash) in chunk.iter().zip(&keys.prepare_in(&table, &chunk)) {

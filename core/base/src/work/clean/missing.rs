@@ -21,6 +21,7 @@ use trialog_wire::ids::{Offset, ProducerId};
 use super::InvalidBatch;
 use super::decode::{Decoded, batch_at};
 use super::key_map::Hash;
+use crate::work::decoders::Decoders;
 use crate::work::scan::end_marker;
 
 /// The memory for one key, with its part of the tree's nodes.
@@ -157,15 +158,16 @@ pub fn match_keys(job: &mut MatchKeys) -> Result<Matched, InvalidBatch> {
     let batches = job.batches.iter();
     let batches = batches.map(|position| batch_at(&job.block, *position as usize));
     let mut matched = Matched::default();
+    let mut decoders = Decoders::default();
     if let KeySource::Witness(block) = &job.source {
-        missing.read_witness(block, batches)?;
+        missing.read_witness(block, batches, &mut decoders)?;
         let awaited = missing.entries();
         let awaited = awaited.filter(|entry| entry.witnesses == block.index);
         matched.resume_from = awaited.map(Entry::search_from).min();
     } else {
         for batch in batches {
             let (batch, before) = (batch?, missing.len());
-            matched.full_at = missing.read_stray(&job.source, &batch)?;
+            matched.full_at = missing.read_stray(&job.source, &batch, &mut decoders)?;
             if missing.len() < before {
                 matched.explained_until = Some(batch.header.next_offset());
             }
@@ -232,6 +234,7 @@ impl Missing {
         &mut self,
         source: &KeySource,
         batch: &BatchView,
+        decoders: &mut Decoders,
     ) -> Result<Option<Offset>, InvalidBatch> {
         let header = &batch.header;
         if let Some(marker) = end_marker(header, &batch.bytes) {
@@ -251,7 +254,7 @@ impl Missing {
         if header.is_control() {
             return Ok(None);
         }
-        for record in Decoded::new(batch)?.records() {
+        for record in Decoded::new(batch, decoders)?.records() {
             let record = record?;
             let Some(key) = record.key.map(|key| self.hash(key)) else {
                 continue;
@@ -322,6 +325,7 @@ impl Missing {
         &mut self,
         block: &WitnessBlock,
         batches: impl Iterator<Item = Result<BatchView, InvalidBatch>>,
+        decoders: &mut Decoders,
     ) -> Result<(), InvalidBatch> {
         if block.is_first_block {
             self.open_in_witness.clear();
@@ -352,7 +356,7 @@ impl Missing {
                     continue;
                 }
             }
-            for record in Decoded::new(&batch)?.records() {
+            for record in Decoded::new(&batch, decoders)?.records() {
                 let record = record?;
                 if let Some(key) = record.key {
                     self.on_witness_record(block, self.hash(key), record.offset);

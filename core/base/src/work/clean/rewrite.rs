@@ -12,6 +12,7 @@ use super::decode::{Decoded, Record, batch_at, invalid};
 use super::key_map::Hash;
 use super::{BatchRule, Clean, Cleaned, InvalidBatch, Retain};
 use crate::work::codec::compress;
+use crate::work::decoders::Decoders;
 
 const CODEC_BITS: i16 = 0x07;
 
@@ -30,10 +31,11 @@ pub fn clean(job: &Clean) -> Result<Cleaned, InvalidBatch> {
         data: BytesMut::new(),
     };
     let (mut headers, mut stays) = (Vec::new(), Vec::new());
+    let mut decoders = Decoders::default();
     for rule in &job.rules {
         let batch = batch_at(&job.block, out.unchanged.end)?;
         let end = out.unchanged.end + batch.bytes.len();
-        match clean_batch(job, &batch, rule, &mut stays, &mut out)? {
+        match clean_batch(job, &batch, rule, &mut decoders, &mut stays, &mut out)? {
             Outcome::Unchanged => {
                 headers.push(batch.header);
                 out.unchanged.end = end;
@@ -97,6 +99,7 @@ fn clean_batch(
     job: &Clean,
     batch: &BatchView,
     rule: &BatchRule,
+    decoders: &mut Decoders,
     stays: &mut Vec<bool>,
     out: &mut Output<'_>,
 ) -> Result<Outcome, InvalidBatch> {
@@ -105,7 +108,7 @@ fn clean_batch(
         (Retain::Nothing, _) => return Ok(without_records(batch.header, rule, out)),
         (Retain::All | Retain::Latest | Retain::LatestValues, _) => {}
     }
-    let decoded = Decoded::new(batch)?;
+    let decoded = Decoded::new(batch, decoders)?;
     let mut header = decoded.header;
     let (mut count, mut max_timestamp, mut expires) = (0, NO_TIMESTAMP, header.is_control());
     stays.clear();

@@ -64,7 +64,7 @@ fn cleaned(block: &Bytes, retain: Retain, delete_horizon: Option<i64>) -> Cleane
 fn records(block: &Bytes) -> Vec<(i64, i64, Pair)> {
     let batch = stored_batches(block).next().expect("one").expect("a batch");
     assert!(batch.crc_holds());
-    let decoded = Decoded::new(&batch).expect("valid records");
+    let decoded = Decoded::new(&batch, &mut Default::default()).expect("valid records");
     let text = |bytes: Option<Bytes>| bytes.map(|bytes| String::from_utf8_lossy(&bytes).into());
     let mut budget = u64::MAX;
     let unpacked = unpack(block, &mut budget).expect("valid records").remove(0);
