@@ -1,4 +1,7 @@
 //! The results of a soak so far, by world and by cause, and which world runs next.
+//!
+//! Two failures have one cause if they have the same invariant, and their messages begin with the
+//! same words apart from numbers and names.
 
 use std::collections::BTreeMap;
 use std::path::Path;

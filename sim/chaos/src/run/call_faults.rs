@@ -1,4 +1,8 @@
 //! Injects the faults that wait for a call or a mark, and states what they have tested.
+//!
+//! The proxy holds the call or its reply while a fault is injected. A kill drops those bytes, and a
+//! pause forwards them when it ends. A restart and the faults of the cluster forward them at once.
+//! A fault that needs a Kafka request then waits for the same instance's next one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;

@@ -1,4 +1,8 @@
 //! Derives plans with fewer, earlier or better aimed faults from those of a run.
+//!
+//! The first candidates have the faults on the path of the affected record. A plan that reproduces
+//! is tried with fewer and earlier faults, and without its conditions. An unreliable plan is tried
+//! at a later time, with other conditions and requests, and then with the same faults twice.
 
 use crate::history::Action;
 use std::num::{NonZeroU64, NonZeroUsize};
