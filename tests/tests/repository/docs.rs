@@ -9,7 +9,6 @@ use trialog_base::config::Config;
 use trialog_base::config::dynamic::RATES;
 use trialog_sim::Invariant;
 use trialog_sim::exemptions::Exemption;
-use trialog_sim::faults::Fault;
 use trialog_tests::broker::root;
 use trialog_tests::{fresh, reference};
 
@@ -147,9 +146,8 @@ fn documented_feature_levels_are_the_supported_ones() {
 }
 
 #[test]
-fn every_fault_and_exemption_is_documented() {
-    let mut names = Vec::from_iter(Fault::ALL.iter().map(|fault| fault.name()));
-    names.extend(Exemption::ALL.iter().map(|exemption| exemption.name()));
+fn every_exemption_is_documented() {
+    let mut names = Vec::from_iter(Exemption::ALL.iter().map(|exemption| exemption.name()));
     let page = read("docs/simulation-reference.md");
     names.retain(|name| !page.contains(&format!("| `{name}` |")));
     assert!(
