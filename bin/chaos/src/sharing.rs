@@ -4,8 +4,8 @@
 //! At the end of a run, the user's commands therefore run once more as a *decoy*: with a seed and a
 //! working folder in which no application has run. If they find results even so, those are shared.
 //!
-//! A check that reads topics gets no decoy. A check that counts the results needs none to be safe,
-//! because it fails if they are shared.
+//! A check that reads topics gets no decoy. A check that counts the results detects shared ones
+//! by itself, because its count is then wrong.
 
 use std::io::{self, Seek, Write};
 use std::process::{Command, Stdio};

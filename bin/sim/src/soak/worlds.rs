@@ -1,7 +1,7 @@
 //! The worlds of a soak: how each runs a seed, and how it shrinks and saves a failure.
 //!
-//! A third of the CPU time goes to tiny seeds. Two in three of the other cluster seeds inject faults
-//! for only 20 or 30 s, instead of a minute.
+//! A third of the CPU time goes to tiny seeds. Two in three of the other cluster seeds inject
+//! faults for only 20 or 30 s, instead of a minute.
 
 use std::fmt;
 use std::path::Path;
