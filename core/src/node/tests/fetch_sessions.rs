@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use trialog_base::io::{DiskOp, Effect};
 use trialog_log::Sizes;
+use trialog_wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use trialog_wire::delete_topics_request::DeleteTopicState;
 use trialog_wire::fetch_request::{FetchPartition, ForgottenTopic};
 use trialog_wire::ids::{ConnId, Uuid};
-use trialog_wire::{DeleteTopicsRequest, ErrorCode, FetchRequest};
+use trialog_wire::{DeleteRecordsRequest, DeleteTopicsRequest, ErrorCode, FetchRequest};
 
 use super::clients::{bytes, create_topic, fetch, fetched, produce, produced};
 use super::world::World;
@@ -131,6 +132,39 @@ fn a_fetch_in_a_session_is_woken_by_whatever_moves_in_it() {
         fetched(&response).error_code,
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
     );
+}
+
+#[test]
+fn a_waiting_fetch_reports_a_new_log_start_when_it_times_out() {
+    let mut world = World::ready();
+    let (conn, other) = (world.connect(), world.connect());
+    let topic = create_topic(&mut world, conn, "t", 1);
+    world.call(other, 13, &produce(-1, topic, 0, &["a"]));
+    let opening = FetchRequest {
+        session_epoch: 0,
+        max_wait_ms: 0,
+        ..fetch(topic, 1)
+    };
+    let id = world.call(conn, 17, &opening).session_id;
+    assert_eq!(world.call(conn, 17, &next(id, 1)).responses, []);
+    let waits = world.send(conn, 17, &patient(id, 2));
+    let deletion = DeleteRecordsRequest {
+        topics: vec![DeleteRecordsTopic {
+            name: "t".into(),
+            partitions: vec![DeleteRecordsPartition {
+                offset: 1,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        timeout_ms: 100,
+        ..Default::default()
+    };
+    world.call(other, 2, &deletion);
+    assert!(!world.has_response(conn));
+    world.pass(Duration::from_millis(500));
+    let response = world.receive::<FetchRequest>(conn, waits);
+    assert_eq!(fetched(&response).log_start_offset, 1);
 }
 
 #[test]

@@ -195,17 +195,9 @@ impl Fetches {
             mutate!(cx.mutants, Mutant::ReportHighWatermarkOneFetchLate
                 if self.marked.iter().any(|(id, _)| self.session_waits.contains_key(id))
                 => return);
-            // Kafka's `DelayedFetch` reads all partitions of a session again when it completes. If
-            // this one were left to the next fetch, it would take a second long poll. A follower
-            // that is elected meanwhile reports its old high watermark to consumers.
-            let mut marked = std::mem::take(&mut self.marked);
-            for (session, key) in marked.drain(..) {
-                if let Some(fetch) = self.waiting_fetch(delayed, session) {
-                    self.add_slot(cx, fetch, session, log, key);
-                }
-            }
-            self.marked = marked;
-            return;
+            // A follower that is elected before the next fetch would report its old high watermark
+            // to consumers.
+            return self.report_when_waits_end(cx, delayed, log);
         }
         let partition = logs.partitions.of(log);
         let fetches = partition.map(|partition| partition.watchers.requests(Watch::Writes));
@@ -213,6 +205,19 @@ impl Fetches {
             self.wake(cx, logs, delayed, id, log);
         }
         self.wake_sessions(cx, conns, logs, delayed, log, Watch::Writes);
+    }
+
+    /// Adds `log` to the fetches that wait in the marked sessions, without waking them. Kafka's
+    /// `DelayedFetch` reads all partitions of a session again when it completes. A change that was
+    /// left to the next fetch would take a second long poll.
+    fn report_when_waits_end(&mut self, cx: &mut Cx, delayed: &mut DelayedOperations, log: LogId) {
+        let mut marked = std::mem::take(&mut self.marked);
+        for (session, key) in marked.drain(..) {
+            if let Some(fetch) = self.waiting_fetch(delayed, session) {
+                self.add_slot(cx, fetch, session, log, key);
+            }
+        }
+        self.marked = marked;
     }
 
     /// Wakes the sessions of a partition that has failed, moved or changed its leader epoch.
@@ -234,6 +239,7 @@ impl Fetches {
     }
 
     /// Sends a new log start offset to the followers at once, because DeleteRecords waits for them.
+    /// Consumers receive it with their next response.
     pub fn on_start_moved(
         &mut self,
         cx: &mut Cx,
@@ -243,7 +249,9 @@ impl Fetches {
         log: LogId,
     ) {
         self.mark_sessions(logs, log, Watch::Commits);
-        for id in self.awaiting_deleted_copies(logs, delayed, log) {
+        let awaiting = self.awaiting_deleted_copies(logs, delayed, log);
+        self.report_when_waits_end(cx, delayed, log);
+        for id in awaiting {
             self.end_wait_of(cx, conns, logs, delayed, id);
         }
         self.mark_sessions(logs, log, Watch::Writes);

@@ -47,8 +47,8 @@ impl Responses {
     }
 
     /// Checks a partition that has no entry in the response. A fetch that times out also reports a
-    /// high watermark that has moved during its wait, like Kafka's `DelayedFetch.onComplete`. A new
-    /// log start may wait for the next fetch.
+    /// high watermark or log start that has moved during its wait, like Kafka's
+    /// `DelayedFetch.onComplete`.
     pub(super) fn check_unchanged(&mut self, fetch: &Exchange<'_>, log: Log, model: &mut Model) {
         let (request, node_view) = (fetch.request, fetch.node_view);
         let Some(reported) = fetch.partitions[&log].reported else {
@@ -60,11 +60,12 @@ impl Responses {
         let start_moved_at = (starts.filter(|_| has_later_start))
             .and_then(|starts| starts.passed(reported.log_start));
         let committed_at = self.committed_since(fetch, log, reported.high_watermark);
-        let is_earlier = |at: u64| at < request.arrived;
-        let has_slept = |at| self.overslept(request, fetch.params, at, model).is_some();
-        let (name, offset) = if committed_at.is_some_and(|at| is_earlier(at) || has_slept(at)) {
+        let is_due = |at: u64| {
+            at < request.arrived || self.overslept(request, fetch.params, at, model).is_some()
+        };
+        let (name, offset) = if committed_at.is_some_and(is_due) {
             ("high watermark", reported.high_watermark)
-        } else if start_moved_at.is_some_and(is_earlier) {
+        } else if start_moved_at.is_some_and(is_due) {
             ("log start", reported.log_start)
         } else {
             return;
