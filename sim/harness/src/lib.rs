@@ -77,19 +77,34 @@ impl Report {
 pub type Checked<T = ()> = Result<T, (Invariant, String)>;
 
 /// The findings of a run that has ended with `outcome` at the simulated time `at`.
-///
-/// A small world compares its component with a reference model, such as in what a request deletes
-/// or reports as synced. So a violation of the protocol is an unsafe state here.
 #[must_use]
 pub fn findings(strictness: Strictness, outcome: Checked, at: u64) -> Findings {
-    let violation = |(invariant, message): (Invariant, String)| {
-        let rule = match invariant {
-            Invariant::Protocol => invariant.graded(Grade::UnsafeState),
-            _ => invariant.into(),
-        };
-        Violation::new(rule, at, Subject::World, message)
+    Findings::of(
+        strictness,
+        outcome.err().map(|broken| violation(broken, at)),
+    )
+}
+
+/// A small world compares its component with a reference model, such as in what a request deletes
+/// or reports as synced. So a violation of the protocol is an unsafe state here.
+fn violation((invariant, message): (Invariant, String), at: u64) -> Violation {
+    let rule = match invariant {
+        Invariant::Protocol => invariant.graded(Grade::UnsafeState),
+        _ => invariant.into(),
     };
-    Findings::of(strictness, outcome.err().map(violation))
+    Violation::new(rule, at, Subject::World, message)
+}
+
+/// Like [`require!`] for a suspicion, after which a lenient run of the [`Runtime`] goes on.
+#[macro_export]
+macro_rules! suspect_unless {
+    ($runtime:expr, $holds:expr, $invariant:ident, $($message:tt)+) => {
+        let holds: bool = $holds;
+        if !holds {
+            let broken = ($crate::Invariant::$invariant, format!($($message)+));
+            $runtime.suspect(broken)?;
+        }
+    };
 }
 
 /// Returns a violation of the invariant unless the condition holds.

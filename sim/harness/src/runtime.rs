@@ -14,10 +14,10 @@ use trialog_base::time::{Instant, Now, WallMs};
 use trialog_sim_base::choice::Draws;
 use trialog_sim_base::clock::MILLISECOND;
 use trialog_sim_base::hash::RollingHash;
-use trialog_sim_base::{Invariant, Strictness};
+use trialog_sim_base::{Findings, Invariant};
 use trialog_sim_trace::{Note, Subjects};
 
-use crate::{Checked, Detail, Plan, Report};
+use crate::{Checked, Detail, Plan, Report, violation};
 
 const WALL_START_MS: i64 = 1_700_000_000_000;
 
@@ -30,7 +30,7 @@ pub struct Runtime {
     action: u16,
     rng: Rng,
     mutants: Mutants,
-    strictness: Strictness,
+    findings: Findings,
     chunks: ChunkLimits,
     hash: RollingHash,
     marks: BTreeMap<Mark, u64>,
@@ -50,7 +50,7 @@ impl Runtime {
             now: Instant(0),
             action: 0,
             mutants: plan.mutant.map_or(Mutants::NONE, Mutants::only),
-            strictness: plan.strictness,
+            findings: Findings::of(plan.strictness, None),
             chunks: crate::chunk_limits(plan.seed),
             hash: RollingHash::new(),
             marks: BTreeMap::new(),
@@ -130,6 +130,18 @@ impl Runtime {
         Ok((result, out.effects))
     }
 
+    /// Records a violation after which the world can continue.
+    ///
+    /// # Errors
+    /// The run is strict, or the violation is more than a suspicion.
+    pub fn suspect(&mut self, broken: (Invariant, String)) -> Checked {
+        self.findings.record(violation(broken.clone(), self.now.0));
+        self.findings
+            .violation
+            .as_ref()
+            .map_or(Ok(()), |_| Err(broken))
+    }
+
     /// Adds an output that is no effect to the hash of the run.
     pub fn hash_output(&mut self, bytes: &[u8]) {
         self.hash.bytes(bytes);
@@ -168,7 +180,10 @@ impl Runtime {
         operations: u64,
         counts: &[(&'static str, u64)],
     ) -> (Report, Vec<String>) {
-        let findings = crate::findings(self.strictness, outcome, self.now.0);
+        let mut findings = self.findings;
+        if let Err(broken) = outcome {
+            findings.record(violation(broken, self.now.0));
+        }
         let report = Report {
             hash: self.hash.value(),
             last_action: self.action,

@@ -6,7 +6,7 @@ use trialog_base::io::DiskPriority;
 use trialog_base::time::Instant;
 use trialog_scheduler::{Direction, Scheduler, UrgentSync, Wait};
 use trialog_sim_base::text::span;
-use trialog_sim_harness::{Checked, Runtime, require};
+use trialog_sim_harness::{Checked, Runtime, require, suspect_unless};
 
 use crate::device::Device;
 use crate::flow::{Flow, NAMES, Operation, Request, Size, State};
@@ -148,7 +148,8 @@ impl World {
                 );
                 if self.is_syncing(UrgentSync::Commit) {
                     let last = self.last_paced.replace(turn);
-                    require!(
+                    suspect_unless!(
+                        self.runtime,
                         last.is_none_or(|last| turn - last >= PACE_INTERVAL_MIN),
                         Late,
                         "{name} runs a small operation right after another one, beside a commit"
@@ -179,7 +180,8 @@ impl World {
             Direction::Write => Some(window_bytes),
         };
         let Some(bytes_max) = bytes_max else {
-            require!(
+            suspect_unless!(
+                self.runtime,
                 !self.is_syncing(UrgentSync::Commit),
                 Late,
                 "{name} reads without a limit beside a commit"
@@ -187,7 +189,8 @@ impl World {
             return Ok(self.submit(bytes, None));
         };
         // The check of admissions uses this figure. A write checks the window when it completes.
-        require!(
+        suspect_unless!(
+            self.runtime,
             direction == Direction::Write || bytes_max <= READ_BYTES_MAX,
             Late,
             "the reads of {name} may have {bytes_max} bytes in flight beside a commit, instead of at most {READ_BYTES_MAX}"
@@ -249,7 +252,8 @@ impl World {
         (self.runtime).call(|cx| scheduler.complete(cx.now.mono, &transfer, cx.mutants))?;
         let window = self.scheduler.window_bytes();
         let bytes_max = self.device.bytes_in(WINDOW_TIME_MAX).unwrap_or(u64::MAX);
-        require!(
+        suspect_unless!(
+            self.runtime,
             window <= bytes_max.max(WINDOW_BYTES_MIN),
             Late,
             "after a write of {name}, the window has {window} bytes, so a commit can wait more than {} for the device",
@@ -272,12 +276,13 @@ impl World {
     }
 
     /// A lost wake-up would only cost time, because every wait has a timeout.
-    fn check_queues(&self) -> Checked {
+    fn check_queues(&mut self) -> Checked {
         for direction in [Direction::Read, Direction::Write] {
             let (admitted, waiting) = self.requests(direction);
             let queued = waiting.iter().filter(|request| request.queued.is_some());
             let first = queued.min_by_key(|request| request.queued);
-            require!(
+            suspect_unless!(
+                self.runtime,
                 first.is_none_or(|first| !fits(first, &admitted)),
                 Late,
                 "the first transfer of a queue waits, although it fits"
@@ -286,10 +291,11 @@ impl World {
         Ok(())
     }
 
-    fn check_yield(&self, name: &str, request: &Request) -> Checked {
+    fn check_yield(&mut self, name: &str, request: &Request) -> Checked {
         let must_yield = self.is_syncing(UrgentSync::Metadata)
             || (self.is_syncing(UrgentSync::Commit) && request.priority >= DiskPriority::Bulk);
-        require!(
+        suspect_unless!(
+            self.runtime,
             request.wait.is_some()
                 || !must_yield
                 || !self.has_completed[request.direction as usize],
@@ -315,7 +321,7 @@ impl World {
         Ok(())
     }
 
-    fn check_admission(&self, name: &str, request: &Request) -> Checked {
+    fn check_admission(&mut self, name: &str, request: &Request) -> Checked {
         let (queued_at, _) = request.queued.expect("it has passed the queue");
         let timeout = match request.direction {
             Direction::Read => READ_TIMEOUT,
@@ -326,13 +332,16 @@ impl World {
         }
         let (admitted, waiting) = self.requests(request.direction);
         let is_earlier = |other: &&Request| other.queued.is_some() && other.queued < request.queued;
-        require!(
-            !waiting.iter().any(is_earlier),
+        let (overtakes, fits) = (waiting.iter().any(is_earlier), fits(request, &admitted));
+        suspect_unless!(
+            self.runtime,
+            !overtakes,
             Late,
             "{name} overtakes a transfer that has waited longer"
         );
-        require!(
-            fits(request, &admitted),
+        suspect_unless!(
+            self.runtime,
+            fits,
             Late,
             "{name} adds {} bytes to others in flight, and exceeds the limit of {}",
             request.bytes,

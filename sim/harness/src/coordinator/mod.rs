@@ -18,7 +18,7 @@ use trialog_sim_base::message;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, PartitionIndex, ProducerId, RequestId, Uuid};
 use trialog_wire::wire::{MetadataRecord, Str};
 
-use crate::{Checked, Report, Runtime, require};
+use crate::{Checked, Report, Runtime, require, suspect_unless};
 pub use brief::Brief;
 use log::{Batch, Log};
 
@@ -174,7 +174,8 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
             }
         })?;
         // A coordinator at its memory limit admits every request whose estimate is zero.
-        require!(
+        suspect_unless!(
+            self.runtime,
             estimate > 0 || bytes(&self.machine) <= bytes_before,
             Memory,
             "the request has added an id or an offset, but its estimated growth is zero"
@@ -206,7 +207,8 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
         let end = self.runtime.now() + time;
         loop {
             let next = self.machine.next_timer().unwrap_or(Instant(u64::MAX));
-            require!(
+            suspect_unless!(
+                self.runtime,
                 self.model
                     .next_deadline()
                     .is_none_or(|due| next <= due.max(self.runtime.now())),
@@ -225,7 +227,7 @@ impl<M: Machine, C: Checker<M>> Coordinator<M, C> {
             let now = self.runtime.now();
             require!(
                 self.machine.next_timer().is_none_or(|due| due > now),
-                Late,
+                Progress,
                 "the coordinator has an expired timer that it does not fire, so its node would spin"
             );
         }
