@@ -3,6 +3,7 @@
 use trialog_base::config::{BrokerKey, broker_key, tiering};
 use trialog_extension::Owner;
 use trialog_extension::entry::StateKey;
+use trialog_extension::replication::Growth;
 use trialog_metadata::{OFFSETS_TOPIC, Partition, Resource, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use trialog_sim_base::text::plain;
 use trialog_sim_model::moves::is_fully_cordoned;
@@ -63,7 +64,7 @@ pub(super) fn internal_factor(name: &str) -> Option<BrokerKey<i64>> {
 }
 
 /// The target of the change, if the controller may start it without a request. It only adds active
-/// brokers, up to three replicas, to a topic whose factor was derived.
+/// brokers, up to the factor that a topic awaits, or to three replicas of an internal topic.
 pub(super) fn growth(
     cx: Context<'_>,
     metadata: &Metadata,
@@ -77,14 +78,17 @@ pub(super) fn growth(
         return None;
     }
     let cluster = metadata.configs.get(&Resource::all_brokers());
-    let may_grow = match cluster.and_then(|all| all.get(&StateKey::Growth(topic).to_string())) {
-        Some(state) => state == "pending",
+    let state = cluster.and_then(|all| all.get(&StateKey::Growth(topic).to_string()));
+    let factor = match state.map(|state| Growth::decode(state)) {
+        Some(Some(Growth::Pending(factor))) => factor,
+        Some(_) => return None,
         None => {
-            internal_factor(&metadata.name(topic)).is_some_and(|key| cx.machine.property(key) >= 3)
+            let key = internal_factor(&metadata.name(topic))?;
+            (cx.machine.property(key) >= 3).then_some(3)?
         }
     };
     let are_active = added.iter().all(|id| metadata.is_active(*id));
-    (may_grow && are_active && target.len() <= 3).then_some(target)
+    (are_active && target.len() <= factor).then_some(target)
 }
 
 fn setting(cx: Context<'_>, key: BrokerKey<i64>) -> Option<i64> {
