@@ -236,6 +236,7 @@ trialog_base::mutants! {
     AwaitReadFromStalledDirectory,
     EndTransactionByRolledBackMarker,
     KeepCacheOfTruncatedSegment,
+    ForgetAbortedAtDeletion,
 }
 
 trialog_base::marks! {

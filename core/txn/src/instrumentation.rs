@@ -25,4 +25,5 @@ trialog_base::mutants! {
     RejectEndRetryAfterNewId,
     TruncateNextProducerId,
     KeepMarkersOfFormerEpoch,
+    ConfirmMarkersByTopic,
 }

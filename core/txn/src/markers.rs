@@ -301,6 +301,9 @@ impl MarkerSender {
             if let Some(job) = self.jobs.get(&id) {
                 let error = errors.get(&(job.ending.marker.producer.id.0, partition.clone()));
                 let error = error.copied().unwrap_or(ErrorCode::REQUEST_TIMED_OUT);
+                mutate!(cx.mutants, Mutant::ConfirmMarkersByTopic if errors.iter().any(|((producer, other), error)| {
+                    (*producer, &other.0, *error) == (job.ending.marker.producer.id.0, &partition.0, ErrorCode::NONE)
+                }) => let error = ErrorCode::NONE);
                 self.on_result(cx, id, partition, error);
             }
         }

@@ -354,8 +354,7 @@ impl Reads {
             return;
         }
         if model.topics.has_retention(lookup.tp) {
-            // Retention may have deleted any record before the returned one.
-            lookup.delete_limit = i64::MAX;
+            lookup.delete_limit = lookup.delete_limit.max(model.highest_start(lookup.tp));
         }
         if may_find_emptied_batch(&lookup, model) {
             model.exempt(Exemption::EmptiedBatch);

@@ -534,6 +534,24 @@ fn log_append_time_is_flagged_and_does_not_change() {
 }
 
 #[test]
+fn a_retention_alone_permits_no_lookup_to_skip_records() {
+    let rules = TopicRules {
+        retention_ms: Some(1000),
+        ..TopicRules::default()
+    };
+    let (mut checker, ids) = with_rules(rules, Compression::None, 3);
+    poll(&mut checker, 0, 3, &ids);
+    checker.looked_up(Lookup {
+        tp: T,
+        target: Target::AtLeast(100),
+        response: Some((2, 102)),
+        bounds: Bounds::default(),
+        delete_limit: 0,
+    });
+    assert_eq!(violated(&checker), Some(Invariant::TimestampLookup));
+}
+
+#[test]
 fn retention_deletes_only_by_time_or_size() {
     let by_time = TopicRules {
         retention_ms: Some(1000),

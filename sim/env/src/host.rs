@@ -21,6 +21,8 @@ pub enum Speed {
     Usual,
     /// A fault makes it slow.
     Slow,
+    /// A fault holds it for a time that the usual latency does not bound.
+    Held,
 }
 
 /// Owns the clients of a cluster, and observes its nodes.

@@ -128,9 +128,9 @@ impl<H: Host> Env<H> {
             speed = Speed::Slow;
             delay += machine.choices.below(STARVED, Subsystem::WorkLatency, 3);
         }
-        if machine.held.take_if(|held| held.what == CHUNK).is_some() {
-            speed = Speed::Slow;
-            delay += SECOND;
+        if let Some(held) = machine.held.take_if(|held| held.target.what == CHUNK) {
+            speed = Speed::Held;
+            delay += held.duration;
         }
         self.host.on_operation(id, delay, speed);
         let at = self.now + delay;
@@ -329,9 +329,9 @@ impl<H: Host> Env<H> {
             Some((None, _)) => host.failing.take(),
             None => None,
         };
-        if host.held.take_if(|held| is_meant(held)).is_some() {
-            speed = Speed::Slow;
-            delay += SECOND;
+        if let Some(held) = host.held.take_if(|held| is_meant(&held.target)) {
+            speed = Speed::Held;
+            delay += held.duration;
         }
         self.host.on_operation(machine, delay, speed);
         let mut error = None;

@@ -79,6 +79,24 @@ pub struct Failing {
     pub error: DiskError,
 }
 
+/// A delay of the next operation of a kind. All other operations complete as usual.
+#[derive(Clone, Debug)]
+pub struct Held {
+    /// The operations that can be delayed. It may be [`CHUNK`], which is not a disk operation.
+    pub target: Target,
+    /// The delay in nanoseconds.
+    pub duration: u64,
+}
+
+impl Held {
+    /// A delay of one second.
+    #[must_use]
+    pub fn briefly(target: Target) -> Held {
+        let duration = trialog_sim_base::clock::SECOND;
+        Held { target, duration }
+    }
+}
+
 /// The path of a log directory.
 #[must_use]
 pub fn path(root: usize) -> String {
@@ -159,8 +177,8 @@ pub struct Machine {
     pub halted: bool,
     /// The pending failure of a disk operation.
     pub failing: Option<Failing>,
-    /// The next of these operations takes a second. Only scenarios set it. It may be [`CHUNK`], which is not a disk operation.
-    pub held: Option<Target>,
+    /// The pending delay of one operation.
+    pub held: Option<Held>,
     /// The disk failed in this incarnation: the node may have fenced it.
     pub has_disk_failure: bool,
     /// A shutdown was requested.

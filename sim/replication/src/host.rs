@@ -104,6 +104,7 @@ impl Host for Observer {
         let delay = match speed {
             Speed::Usual => Delay::Latency,
             Speed::Slow => Delay::Slowness,
+            Speed::Held => Delay::Outage,
         };
         self.model
             .ledger

@@ -8,7 +8,7 @@ use trialog_sim_base::clock::{MILLISECOND, SECOND};
 use trialog_sim_base::faults::Fault;
 use trialog_sim_base::net::MachineId;
 use trialog_sim_env::inject::network::block;
-use trialog_sim_machine::{Target, node_id};
+use trialog_sim_machine::{Held, Target, node_id};
 use trialog_sim_trace::Direction;
 use trialog_wire::ids::NodeId;
 
@@ -36,10 +36,10 @@ impl World {
         // The leader reads the small batch by then, and may be about to read ahead.
         let lateness = self.draws.below(MILLISECOND / 10);
         self.run_for(lateness);
-        self.env.machines[leader].held = Some(Target {
+        self.env.machines[leader].held = Some(Held::briefly(Target {
             what: "read".to_owned(),
             root: None,
-        });
+        }));
         self.partition = 1 - self.partition;
         if self.elect_unnoticed(leader).is_some() {
             self.check_first_response(leader, follower);

@@ -96,6 +96,12 @@ bank! {
     /// The coordinator completes a transaction once one of its markers is committed.
     CompleteAfterFirstMarker: on 3 [TransactionModel],
 
+    /// A rejected marker counts as written if the same response confirms another partition of its topic.
+    ConfirmMarkersByTopic: on 3 [TransactionModel],
+
+    /// The deletion of a segment also forgets the aborted transactions that only begin in it.
+    ForgetAbortedAtDeletion: on 1 [Atomicity],
+
     /// Partitions that are added to a transaction replace those that it has.
     ForgetEarlierPartitions: on transactions [TransactionModel],
 

@@ -21,7 +21,7 @@ use trialog_sim_base::net::{ClientId, Link, MachineId, Net, Outcome};
 use trialog_sim_client::Client;
 use trialog_sim_client::caller::{Call, Caller};
 use trialog_sim_env::{Event, newest};
-use trialog_sim_machine::{Failing, Identity, Machine, Target};
+use trialog_sim_machine::{Failing, Held, Identity, Machine, Target};
 use trialog_sim_model::Log;
 use trialog_wire::ids::ConnId;
 
@@ -356,7 +356,7 @@ impl Runner {
     /// The next of these operations takes a second.
     pub(crate) fn hold(&mut self, machine: MachineId, target: Target) -> String {
         let output = format!("{target} will take a second");
-        self.env.machines[machine].held = Some(target);
+        self.env.machines[machine].held = Some(Held::briefly(target));
         output
     }
 

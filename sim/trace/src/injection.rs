@@ -52,6 +52,10 @@ pub enum Injection {
     SlowDisk {
         duration_ns: u64,
     },
+    HeldOperation {
+        operation: String,
+        duration_ns: u64,
+    },
     DiskFull {
         duration_ns: u64,
     },
@@ -165,6 +169,7 @@ impl Injection {
             Self::Pause { duration_ns }
             | Self::SlowWork { duration_ns }
             | Self::SlowDisk { duration_ns }
+            | Self::HeldOperation { duration_ns, .. }
             | Self::DiskFull { duration_ns }
             | Self::Isolation { duration_ns }
             | Self::BlockedLink { duration_ns, .. }
@@ -217,6 +222,7 @@ impl fmt::Display for Injection {
             Self::SlowWork { .. } => f.write_str("worker jobs are slow"),
             Self::ClockJump { offset_ms } => write!(f, "the wall clock is set {offset_ms} ms off"),
             Self::SlowDisk { .. } => f.write_str("the disk is slow"),
+            Self::HeldOperation { operation, .. } => write!(f, "the disk holds one {operation}"),
             Self::DiskFull { .. } => f.write_str("the disk is full"),
             Self::DiskError { operation } => write!(f, "the next {operation} fails"),
             Self::QuorumStateDeleted => f.write_str("a start script deletes quorum-state"),

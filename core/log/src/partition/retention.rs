@@ -362,6 +362,11 @@ pub fn delete_oldest(cx: &mut Cx<'_>, io: &mut Io, data: &mut Contents, reason: 
         data.log_start()
     );
     data.offsets.start = data.offsets.start.max(next);
+    mutate!(cx.mutants, Mutant::ForgetAbortedAtDeletion => {
+        for aborted in Vec::from_iter(data.aborted.within(base, next).copied()) {
+            data.aborted.remove(aborted.last);
+        }
+    });
     // The result of the segment's last read may still be on its way to a consumer, for which a tiered log keeps these records.
     data.aborted
         .truncate_start(if data.tier.is_some() { base } else { next });

@@ -13,16 +13,16 @@ use trialog_sim_base::Invariant;
 use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::records;
 use trialog_sim_base::text::plain;
-use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::Step;
 use trialog_sim_model::traffic::Call;
+use trialog_sim_model::{Log, Model};
 use trialog_wire::ids::ConnId;
 use trialog_wire::wire::{ApiKey, DeleteRecordsRequest};
 
 use super::arrivals::Arrivals;
 use super::retention::{self, Policy};
-use super::{Key, LogState, Replica, Unexplained, describe_offsets};
+use super::{LogState, Replica, Unexplained, describe_offsets};
 
 /// The offset with which DeleteRecords names the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -31,8 +31,6 @@ const SHARE_SNAPSHOT: [u8; 2] = [0, 0];
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Starts {
-    /// The greatest log start of each partition that has had a cause.
-    explained: BTreeMap<Key, i64>,
     /// By the name of a log: the offsets of the DeleteRecords requests that a process has received.
     /// Each explains one change.
     requested: BTreeMap<(MachineId, String), Vec<i64>>,
@@ -68,13 +66,8 @@ impl Starts {
         model: &mut Model,
     ) -> Result<(), Unexplained> {
         let view = &replica.view;
-        let explained = self
-            .explained
-            .entry((view.topic_id, view.partition))
-            .or_default();
-        let removed = *explained..view.log_start.0;
-        *explained = removed.start.max(removed.end);
-        let retained_from = *explained;
+        let removed = (model.log_starts).advance(Log::of_view(view), view.log_start.0);
+        let retained_from = removed.end;
         // The step may have changed the properties before or after the removal.
         let current = Policy::of(view.config);
         let policies = [

@@ -43,6 +43,10 @@ pub struct Pipeline {
     /// Their `delete.retention.ms`, instead of 2 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete_retention_ms: Option<u32>,
+    /// The `retention.bytes` of the output. With it, readers also delete the records that they have
+    /// read. The input keeps all records, because the copiers must copy each.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub output_retention_bytes: Option<u32>,
     /// The topics are tiered.
     pub tiered: bool,
     /// Its clients.
@@ -106,6 +110,11 @@ impl Pipeline {
     #[must_use]
     pub fn is_cleaned_often(&self) -> bool {
         self.compacted && self.segment_ms.is_some()
+    }
+
+    /// Whether retention and DeleteRecords remove records of the partition.
+    fn deletes_records(&self, stream: Stream) -> bool {
+        stream.is_output && self.output_retention_bytes.is_some()
     }
 
     /// Has the transaction model follow both topics.

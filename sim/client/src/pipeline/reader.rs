@@ -1,13 +1,31 @@
 //! Reads the partitions of a pipeline in rotation with `read_committed`, and sometimes seeks back.
+//!
+//! In an output with a retention, it also deletes records and seeks to the log start. That start
+//! often falls inside a transaction.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use trialog_sim_base::message;
 use trialog_sim_base::net::ToClient;
 use trialog_sim_check::{Checker, Stream};
+use trialog_wire::wire::{ErrorCode, ListOffsetsRequest};
 
-use super::routing::{Link, Target};
+use super::routing::{Link, Target, decode};
 use super::{Member, Pipeline, records};
 use crate::{Client, Cx};
+
+/// The timestamp with which ListOffsets names the log start.
+const EARLIEST: i64 = -2;
+
+/// The request that a reader sends next, or whose response it awaits.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Fetch,
+    /// DeleteRecords below this offset.
+    Delete(i64),
+    FindStart,
+}
 
 /// See the module documentation.
 #[derive(Clone, Debug)]
@@ -18,6 +36,7 @@ pub struct Reader {
     positions: BTreeMap<Stream, i64>,
     /// The partition that it reads now.
     current: Stream,
+    step: Step,
     is_winding_down: bool,
 }
 
@@ -30,6 +49,7 @@ impl Reader {
             link: Link::new(settings.connection, pipeline),
             positions: streams.map(|stream| (stream, 0)).collect(),
             current: pipeline.stream(false, 0),
+            step: Step::Fetch,
             is_winding_down: false,
             pipeline: pipeline.clone(),
             settings,
@@ -47,6 +67,94 @@ impl Reader {
             let position = self.positions.entry(self.current).or_default();
             *position = (*position - back).max(0);
         }
+        self.step = Step::Fetch;
+        if !self.is_winding_down && self.pipeline.deletes_records(self.current) {
+            self.step = match cx.below(4, 5) {
+                0 => Step::Delete((self.positions[&self.current] - cx.below(12, 6) as i64).max(0)),
+                1 => Step::FindStart,
+                _ => Step::Fetch,
+            };
+        }
+    }
+
+    fn on_fetched(&mut self, cx: &mut Cx<'_>, frame: Option<Bytes>) {
+        let (stream, from) = (self.current, self.positions[&self.current]);
+        let may_be_deleted = from < cx.checker.highest_start_of_dir(&stream.to_string());
+        let fetched =
+            frame.and_then(|frame| records::fetched(cx, stream, from, may_be_deleted, frame));
+        let next = fetched.map(|fetched| fetched.next);
+        self.positions.insert(stream, next.unwrap_or(from));
+        // At the end, a broker that returns nothing may have lost the leadership.
+        let lags = self.is_winding_down && !cx.checker.is_stream_read(stream, from);
+        if next.is_none() || (next == Some(from) && lags) {
+            self.link.retry(cx);
+        }
+        if next.is_none() && may_be_deleted {
+            self.step = Step::FindStart;
+        } else if next.is_none_or(|next| next == from) {
+            self.move_on(cx);
+        }
+    }
+
+    fn on_start_found(&mut self, cx: &mut Cx<'_>, response: Option<(i16, Bytes)>) {
+        let start = response.and_then(|(version, frame)| {
+            let mut response = decode::<ListOffsetsRequest>(cx, version, frame)?;
+            let partition = response.topics.pop()?.partitions.pop()?;
+            (partition.error_code == ErrorCode::NONE).then_some(partition.offset)
+        });
+        if let Some(start) = start {
+            self.positions.insert(self.current, start);
+            self.step = Step::Fetch;
+        } else {
+            self.link.retry(cx);
+            self.move_on(cx);
+        }
+    }
+
+    fn send(&mut self, cx: &mut Cx<'_>) {
+        let (name, partition_index) = (self.current.topic().into(), self.current.index);
+        match self.step {
+            Step::Fetch => {
+                let (max_bytes, max_wait_ms) = match self.is_winding_down {
+                    true => (1 << 20, 0),
+                    false => [(1, 0), (400, 500), (1 << 20, 500)][cx.below(3, 1) as usize],
+                };
+                let from = self.positions[&self.current];
+                let request = records::fetch(self.current, from, max_bytes, max_wait_ms);
+                self.link.send_in(cx, records::FETCH_VERSION, &request);
+            }
+            Step::Delete(offset) => {
+                let partitions = vec![message!(delete_records_request::DeleteRecordsPartition {
+                    partition_index,
+                    offset
+                })];
+                let topics = vec![message!(delete_records_request::DeleteRecordsTopic {
+                    name,
+                    partitions
+                })];
+                let request = message!(DeleteRecordsRequest {
+                    topics,
+                    timeout_ms: 1000
+                });
+                self.link.send_in(cx, 2, &request);
+            }
+            Step::FindStart => {
+                let partitions = vec![message!(list_offsets_request::ListOffsetsPartition {
+                    partition_index,
+                    timestamp: EARLIEST
+                })];
+                let topics = vec![message!(list_offsets_request::ListOffsetsTopic {
+                    name,
+                    partitions
+                })];
+                let request = message!(ListOffsetsRequest {
+                    replica_id: -1,
+                    isolation_level: 1,
+                    topics
+                });
+                self.link.send_in(cx, 6, &request);
+            }
+        }
     }
 }
 
@@ -58,31 +166,15 @@ impl Client for Reader {
 
     fn on_event(&mut self, cx: &mut Cx<'_>, event: Option<ToClient>) {
         for reply in self.link.on_event(cx, event) {
-            let (stream, from) = (self.current, self.positions[&self.current]);
-            let fetched = match reply.response {
-                Some((_, frame)) => records::fetched(cx, stream, from, frame),
-                None => None,
-            };
-            let next = fetched.map(|fetched| fetched.next);
-            self.positions.insert(stream, next.unwrap_or(from));
-            // At the end, a broker that returns nothing may have lost the leadership.
-            let lags = self.is_winding_down && !cx.checker.is_stream_read(stream, from);
-            if next.is_none() || (next == Some(from) && lags) {
-                self.link.retry(cx);
-            }
-            if next.is_none_or(|next| next == from) {
-                self.move_on(cx);
+            match self.step {
+                Step::Fetch => self.on_fetched(cx, reply.response.map(|(_, frame)| frame)),
+                Step::Delete(_) => self.step = Step::FindStart,
+                Step::FindStart => self.on_start_found(cx, reply.response),
             }
         }
         let target = Target::Leader(self.current);
         if self.link.is_idle(cx.now) && self.link.reach(cx, target) {
-            let (max_bytes, max_wait_ms) = match self.is_winding_down {
-                true => (1 << 20, 0),
-                false => [(1, 0), (400, 500), (1 << 20, 500)][cx.below(3, 1) as usize],
-            };
-            let from = self.positions[&self.current];
-            let request = records::fetch(self.current, from, max_bytes, max_wait_ms);
-            self.link.send_in(cx, records::FETCH_VERSION, &request);
+            self.send(cx);
         }
     }
 
@@ -93,6 +185,7 @@ impl Client for Reader {
     /// Starts again at offset 0.
     fn restart(&mut self, cx: &mut Cx<'_>) {
         self.link.restart(cx);
+        self.step = Step::Fetch;
         self.positions
             .values_mut()
             .for_each(|position| *position = 0);

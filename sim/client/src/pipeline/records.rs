@@ -95,14 +95,22 @@ pub(super) fn report(cx: &mut Cx<'_>, stream: Stream, partition: &PartitionData)
     bytes
 }
 
-/// Reads the response to [`fetch`], and reports it to the checker. `None` if the fetch must be retried.
-pub(super) fn fetched(cx: &mut Cx<'_>, stream: Stream, from: i64, frame: Bytes) -> Option<Fetched> {
+/// Reads the response to [`fetch`], and reports it to the checker. `None` if the fetch must be
+/// retried. `may_be_deleted`: the partition may start above `from`.
+pub(super) fn fetched(
+    cx: &mut Cx<'_>,
+    stream: Stream,
+    from: i64,
+    may_be_deleted: bool,
+    frame: Bytes,
+) -> Option<Fetched> {
     let mut response = decode::<FetchRequest>(cx, FETCH_VERSION, frame)?;
     let partition = response.responses.pop()?.partitions.pop()?;
     let error = partition.error_code;
     if error != ErrorCode::NONE {
         // A broker that has lost the leadership may lack the offset (KIP-392).
-        if !is_retriable(error) && (error != ErrorCode::OFFSET_OUT_OF_RANGE || cx.nodes == 1) {
+        let may_lack_offset = may_be_deleted || cx.nodes > 1;
+        if !is_retriable(error) && (error != ErrorCode::OFFSET_OUT_OF_RANGE || !may_lack_offset) {
             let message = format!("a fetch of {stream} from offset {from} failed with {error}");
             cx.violate(Invariant::Protocol, message);
         }

@@ -128,45 +128,19 @@ impl Link {
 
     fn create_missing(&mut self, cx: &mut Cx<'_>) {
         let pipeline = &self.routing.pipeline;
-        let min_isr = if pipeline.replication_factor > 2 {
-            "2"
-        } else {
-            "1"
-        };
-        let delete_retention_ms = pipeline.delete_retention_ms.unwrap_or(2000).to_string();
-        let segment_ms = pipeline.segment_ms.map(|ms| ms.to_string());
-        let configs = [
-            (
-                "cleanup.policy",
-                if pipeline.compacted {
-                    "compact"
-                } else {
-                    "delete"
-                },
-            ),
-            ("delete.retention.ms", delete_retention_ms.as_str()),
-            ("min.cleanable.dirty.ratio", "0.1"),
-            ("retention.ms", "-1"),
-            ("retention.bytes", "-1"),
-            ("internal.segment.bytes", "4000"),
-            ("min.insync.replicas", min_isr),
-            ("unclean.leader.election.enable", "false"),
-        ];
-        let tiered = pipeline.tiered.then_some(("remote.storage.enable", "true"));
-        let rolled = segment_ms.as_deref().map(|ms| ("segment.ms", ms));
-        let configs = configs.into_iter().chain(tiered).chain(rolled);
-        let configs = configs.map(|(name, value)| {
-            message!(create_topics_request::CreatableTopicConfig {
-                name: name.into(),
-                value: Some(value.to_owned().into())
-            })
-        });
         let topics = self.routing.missing.drain(..).map(|name| {
+            let is_output = name == self.routing.topics[1];
+            let configs = topic_configs(pipeline, is_output).map(|(name, value)| {
+                message!(create_topics_request::CreatableTopicConfig {
+                    name: name.into(),
+                    value: Some(value.into())
+                })
+            });
             message!(create_topics_request::CreatableTopic {
                 name,
                 num_partitions: pipeline.partitions,
                 replication_factor: pipeline.replication_factor,
-                configs: configs.clone().collect()
+                configs: configs.collect()
             })
         });
         let request = message!(CreateTopicsRequest {
@@ -175,6 +149,46 @@ impl Link {
         });
         self.create_topics(cx, &request);
     }
+}
+
+fn topic_configs(
+    pipeline: &Pipeline,
+    is_output: bool,
+) -> impl Iterator<Item = (&'static str, String)> {
+    let retention_bytes = pipeline.output_retention_bytes.filter(|_| is_output);
+    let policy = match (pipeline.compacted, retention_bytes) {
+        (false, _) => "delete",
+        (true, None) => "compact",
+        (true, Some(_)) => "compact,delete",
+    };
+    // The output has few records, and retention deletes only closed segments.
+    let segment_bytes = retention_bytes.map_or(4000, |_| 1500);
+    let min_isr = if pipeline.replication_factor > 2 {
+        2
+    } else {
+        1
+    };
+    let numbers = [
+        (
+            "delete.retention.ms",
+            pipeline.delete_retention_ms.map_or(2000, i64::from),
+        ),
+        ("retention.ms", -1),
+        ("retention.bytes", retention_bytes.map_or(-1, i64::from)),
+        ("internal.segment.bytes", segment_bytes),
+        ("min.insync.replicas", min_isr),
+    ];
+    let rolled = pipeline.segment_ms.map(|ms| ("segment.ms", ms.into()));
+    let numbers = numbers.into_iter().chain(rolled);
+    let texts = [
+        ("cleanup.policy", policy),
+        ("min.cleanable.dirty.ratio", "0.1"),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    let tiered = pipeline.tiered.then_some(("remote.storage.enable", "true"));
+    let texts = texts.into_iter().chain(tiered);
+    (texts.map(|(name, text)| (name, text.to_owned())))
+        .chain(numbers.map(|(name, number)| (name, number.to_string())))
 }
 
 impl Routing for PipelineRouting {

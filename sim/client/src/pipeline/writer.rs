@@ -372,8 +372,12 @@ impl Writer {
         // returns to an earlier leader epoch; this one does, to reach such leaders.
         let is_misrouted = matches!(step, Step::Produce(stream, _)
             if self.link.has_outdated_leader((self.link.topic_id(stream), stream.index)));
-        let lacks_state =
-            error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER && (self.can_expire || is_misrouted);
+        // A leader that has started over as a follower lacks the producer's deleted batches
+        // (`UnifiedLog.truncateFullyAndStartAt`).
+        let is_deleted = matches!(step, Step::Produce(stream, _)
+            if cx.nodes > 1 && cx.checker.highest_start_of_dir(&stream.to_string()) > 0);
+        let lacks_state = error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
+            && (self.can_expire || is_misrouted || is_deleted);
         // A pipelined batch may still be appended.
         self.process.is_in_doubt |= matches!(step, Step::Produce(..));
         self.link.retry(cx);
@@ -427,7 +431,7 @@ impl Writer {
             Step::FetchOffsets => self.on_offsets(cx, version, frame),
             Step::FetchInput(input) => {
                 let from = self.process.position(*input);
-                let fetched = records::fetched(cx, *input, from, frame)?;
+                let fetched = records::fetched(cx, *input, from, false, frame)?;
                 self.on_input(cx, *input, fetched);
                 Some(ErrorCode::NONE)
             }

@@ -14,6 +14,7 @@ pub mod exemptions;
 mod gaps;
 mod history;
 mod leaders;
+mod log_starts;
 pub mod partition;
 pub mod producers;
 pub mod rollback;
@@ -57,6 +58,8 @@ pub struct Model {
     pub partitions: partition::Partitions,
     /// By the name of a log that begins with an imported gap: the end of that gap.
     first_offsets: BTreeMap<String, i64>,
+    /// How far the replicas have deleted each partition.
+    pub log_starts: log_starts::LogStarts,
     /// The committed records of each compacted partition.
     pub compacted: BTreeMap<TopicPartition, compacted::History>,
     /// Every record that was sent.

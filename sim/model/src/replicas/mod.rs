@@ -75,6 +75,12 @@ impl ReplicaHistory {
         history.number.filter(|_| !history.is_deleted)
     }
 
+    /// Like [`Self::partition_of`], but also after the topic's deletion, of which a broker may not
+    /// know yet.
+    pub(crate) fn number_of(&self, log: Log) -> Option<TopicPartition> {
+        self.partitions.get(&log)?.number
+    }
+
     /// The replicas of a partition in the newest metadata.
     pub fn assigned(&self, log: Log) -> impl Iterator<Item = &Replica> {
         self.incarnations(log).filter(|it| it.is_assigned())

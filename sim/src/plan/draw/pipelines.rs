@@ -56,6 +56,12 @@ pub(super) fn pipeline(
         compacted,
         segment_ms: is_eager.then_some(300),
         delete_retention_ms: is_eager.then(|| cx.draws("marker retention", id).pick(&[0, 500])),
+        output_retention_bytes: (!is_eager && !cx.is_custom() && cx.may_vary())
+            .then(|| {
+                cx.draws("output retention", id)
+                    .pick(&[None, Some(0), Some(5000)])
+            })
+            .flatten(),
         tiered,
         members: Vec::new(),
     };

@@ -118,6 +118,7 @@ impl Theme {
                 LateVerification,
                 LongAbsence,
                 CoordinatorReturns,
+                RejectedMarker,
             ],
             Admin => &[UnreadableLeftover],
             Disks => &[
@@ -132,6 +133,7 @@ impl Theme {
                 DuplicateLog,
                 DeathInRename,
                 FileWriteFails,
+                HeldOperation,
             ],
             Quorum => &[WorstMajority, QuorumStateDeleted, BlankVoter, LongAbsence],
             Failover => &[
@@ -141,6 +143,7 @@ impl Theme {
                 LostIsrResponse,
                 WrongSuspicion,
                 DeathInTruncation,
+                HeldOperation,
             ],
             Moves => &[UnsafeCancellation, LateExpansion],
             Damage => &[FilesDamaged, DisksReplaced],

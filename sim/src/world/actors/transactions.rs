@@ -21,12 +21,16 @@ const CLOCK_ERROR_MS: i64 = 12 * 3_600_000;
 /// Partitions with an open transaction, each with its high watermark at that time.
 pub type Unstable = BTreeMap<PartitionId, Offset>;
 
+/// Whether transactional clients write to the topic.
+pub fn is_of_pipeline(topic: &Topic) -> bool {
+    topic.name.starts_with("pipeline-")
+}
+
 /// The topics that transactions depend on.
 fn topics(image: &Image) -> impl Iterator<Item = &Topic> {
     let topics = image.topics.iter();
     topics.filter(|topic| {
-        topic.name.starts_with("pipeline-")
-            || [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic.name.as_str())
+        is_of_pipeline(topic) || [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic.name.as_str())
     })
 }
 
@@ -89,7 +93,9 @@ pub fn audit_marked_producers(env: &mut Env) {
         let leader = topic.and_then(|topic| led_replica(env, (topic, stream.index)));
         leader.is_some_and(|(node, replica)| {
             let producer = node.store().producer(replica.log, ProducerId(*producer_id));
-            replica.high_watermark().0 > *offset && producer.is_none()
+            // A replica that has started over after the marker has never seen it.
+            let start = node.store().view(replica.log).map_or(0, |log| log.start.0);
+            (start..replica.high_watermark().0).contains(offset) && producer.is_none()
         })
     });
     drop(markers);

@@ -86,6 +86,7 @@ impl Host for Simulation {
         let delay = match speed {
             Speed::Usual => Delay::Latency,
             Speed::Slow => Delay::Slowness,
+            Speed::Held => Delay::Outage,
         };
         let now = self.checker.now;
         self.checker.ledger.record(machine, delay, now, duration);

@@ -15,8 +15,6 @@ pub(super) type Histories = BTreeMap<PartitionName, History>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
     pub replay: Replay,
-    /// A client has requested DeleteRecords. A follower that then starts over lacks the deleted producers (Kafka's `UnifiedLog.truncateFullyAndStartAt`).
-    pub is_trimmed: bool,
     /// Compaction may remove a producer's last marker, and a new replica then lacks its coordinator epoch (`Cleaner.cleanInto`).
     pub is_compacted: bool,
     /// The latest producer epoch and coordinator epoch of each producer id.

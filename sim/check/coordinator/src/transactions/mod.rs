@@ -28,11 +28,11 @@ use trialog_sim_machine::{Machine, node_id};
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, NodeAudit, Step};
 use trialog_sim_model::replicas::ReplicaChange;
-use trialog_sim_model::traffic::{LENGTH, body};
+use trialog_sim_model::traffic::LENGTH;
 use trialog_sim_model::{Log, Model};
 use trialog_wire::ids::{ConnId, LogId};
 use trialog_wire::wire::{
-    ApiKey, DeleteRecordsRequest, Parts, Reader, RequestHeader, Str, batch, response_correlation_id,
+    ApiKey, Parts, Reader, RequestHeader, Str, batch, response_correlation_id,
 };
 
 use coordinator::{Append, Context, Coordinator};
@@ -77,8 +77,6 @@ impl Check for TransactionModel {
         let is_api = |api: &ApiKey| frame.starts_with(&api.code().to_be_bytes());
         if APIS.iter().any(is_api) {
             self.request_received(step, *conn, frame);
-        } else if is_api(&ApiKey::DeleteRecords) {
-            self.deletion_received(frame);
         }
     }
 
@@ -221,13 +219,11 @@ impl TransactionModel {
         stable: i64,
         model: &mut Model,
     ) {
-        let history = self
-            .histories
-            .get(partition)
-            .filter(|history| !history.is_trimmed);
-        let mut open = history
-            .into_iter()
-            .flat_map(|history| history.replay.open_spans());
+        // A replica that starts over does not know the transactions whose batches are deleted.
+        let start = model.highest_start_of_dir(&format!("{}-{}", partition.0, partition.1));
+        let history = self.histories.get(partition).into_iter();
+        let open = history.flat_map(|history| history.replay.open_spans());
+        let mut open = open.filter(|span| span.first >= start);
         if let Some(span) =
             open.find(|span| span.first < stable && self.coordinator.is_undecided(span.producer_id))
         {
@@ -272,22 +268,6 @@ impl TransactionModel {
         if let Some(last) = batches.last() {
             self.stable_offset_received(partition, last.end(), model);
         }
-    }
-
-    fn deletion_received(&mut self, frame: &Bytes) -> Option<()> {
-        let mut reader = Reader::new(frame.clone());
-        let version = RequestHeader::decode(&mut reader).ok()?.version;
-        let topics = body::<DeleteRecordsRequest>(&mut reader, version)?.topics;
-        for topic in topics
-            .iter()
-            .filter(|topic| self.topics.contains(&topic.name))
-        {
-            for partition in &topic.partitions {
-                let partition = (topic.name.clone(), partition.partition_index);
-                self.histories.entry(partition).or_default().is_trimmed = true;
-            }
-        }
-        Some(())
     }
 
     fn request_received(&mut self, step: &Step<'_>, conn: ConnId, frame: &Bytes) -> Option<()> {
@@ -476,12 +456,14 @@ impl TransactionModel {
         model: &mut Model,
     ) -> Result<(), (Invariant, String)> {
         let history = self.histories.entry(partition.clone()).or_default();
+        let log = format!("{}-{}", partition.0, partition.1);
         let exempt = |exemption, model: &mut Model| {
-            let log = format!("{}-{}", partition.0, partition.1);
             model.exempt_in_log(exemption, &log, batch.offset()..batch.end());
         };
         match history.push(batch, model.now) {
-            Some(_) if self.producers_expire || history.is_trimmed => {
+            // A follower that starts over lacks the deleted producers (Kafka's
+            // `UnifiedLog.truncateFullyAndStartAt`).
+            Some(_) if self.producers_expire || model.highest_start_of_dir(&log) > 0 => {
                 exempt(Exemption::ForgottenProducer, model)
             }
             Some(broken) => return Err(broken),

@@ -138,6 +138,7 @@ impl Fuzzer {
             compacted: pipeline.compacted,
             segment_ms: pipeline.segment_ms,
             delete_retention_ms: pipeline.delete_retention_ms,
+            output_retention_bytes: None,
             tiered: pipeline.tiered,
             members: Vec::new(),
         };

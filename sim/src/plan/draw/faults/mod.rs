@@ -184,6 +184,8 @@ impl Schedule<'_> {
                 .tasks
                 .contains(&TaskKind::RollOffsets),
             Fault::CoordinatorReturns => !self.plan.clients.pipelines.is_empty(),
+            Fault::RejectedMarker => (self.plan.clients.pipelines.iter())
+                .any(|pipeline| pipeline.partitions > 1 && pipeline.replication_factor > 1),
             Fault::MemberDies => !self.plan.clients.groups.is_empty(),
             Fault::UpgradeQuorum => self
                 .plan

@@ -124,6 +124,8 @@ fn apply(env: &mut Env, fault: Active) {
         InternalWriteFails => targeted::internal_write::arm,
         InterruptedOperation => targeted::interruption::arm,
         LoadDuringCompaction => targeted::load_during_compaction::arm,
+        HeldOperation => targeted::held_operation::arm,
+        RejectedMarker => targeted::rejected_marker::arm,
         FileWriteFails => targeted::file_write::arm,
         TwoElections => targeted::two_elections::arm,
         CrashAfterElection => targeted::crash_after_election::arm,

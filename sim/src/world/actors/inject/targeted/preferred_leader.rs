@@ -3,6 +3,7 @@
 use trialog_metadata::Partition;
 use trialog_sim_base::message;
 use trialog_sim_base::net::MachineId;
+use trialog_wire::wire::Str;
 
 use super::diverged_uploads::send;
 use crate::world::host::Env;
@@ -12,7 +13,7 @@ use crate::world::host::Env;
 pub(super) fn request_leader(
     env: &mut Env,
     broker: MachineId,
-    (topic, index): (&'static str, i32),
+    (topic, index): (impl Into<Str>, i32),
     mut replicas: Vec<i32>,
     target: i32,
 ) {

@@ -6,7 +6,7 @@ use trialog_sim_base::net::MachineId;
 use trialog_sim_env::Signal;
 use trialog_sim_env::inject::inject_after;
 use trialog_sim_env::inject::network::clog;
-use trialog_sim_machine::{Target, node_id};
+use trialog_sim_machine::{Held, Target, node_id};
 use trialog_sim_trace::Injection;
 
 use super::{Active, Done, Targeted};
@@ -45,10 +45,10 @@ impl Targeted for WorstMajority {
         }
         let host = &mut env.machines[unsynced];
         host.slow_until = host.slow_until.max(env.now + SECOND);
-        host.held = Some(Target {
+        host.held = Some(Held::briefly(Target {
             what: "sync".to_owned(),
             root: Some(0),
-        });
+        }));
         let delay = fault.draws.millis(100, 1000);
         inject_after(env, delay, fault.step(Fault::PowerCut, unsynced));
         inject_after(env, delay, fault.step(Fault::Isolation, isolated));
