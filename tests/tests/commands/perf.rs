@@ -94,7 +94,7 @@ fn an_existing_topic_is_neither_created_nor_deleted() {
 }
 
 #[test]
-fn compressed_events_are_counted_as_stored_and_have_no_latency() {
+fn compressed_events_are_counted_as_stored_and_have_a_latency() {
     let (_home, broker) = Setup::serve_with(target(), PROPERTIES);
     let cli = broker.cli();
     cli.text("topic create t -p 1");
@@ -104,6 +104,6 @@ fn compressed_events_are_counted_as_stored_and_have_no_latency() {
         report["produced"]["bytes"].as_u64().unwrap() < 8_000,
         "{report}"
     );
-    assert_eq!(report["latency_ms"], Value::Null);
+    assert!(report["latency_ms"]["p50"].as_f64() > Some(0.0), "{report}");
     assert!(cli.text("consume t -e").contains("event_id"));
 }

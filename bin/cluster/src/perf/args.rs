@@ -8,7 +8,6 @@ use trialog_terminal::exit::Failure;
 use trialog_wire::wire::Str;
 use trialog_wire::wire::batch::Compression;
 
-use super::payload::STAMP_BYTES;
 use super::phase::Extent;
 use crate::options::{Options, name};
 use crate::tools::produce;
@@ -40,7 +39,7 @@ pub struct Args {
     /// The bytes of a record's value, up to the batch size.
     #[arg(long, value_name = "BYTES", default_value = "1000", value_parser = payload_bytes)]
     pub(super) record_size: usize,
-    /// Send JSON events, compressed with gzip, snappy, lz4 or zstd. Such a run measures no latency.
+    /// Send JSON events, compressed with gzip, snappy, lz4 or zstd.
     #[arg(short = 'z', long, value_name = "CODEC", default_value = "none", value_parser = produce::compression)]
     pub(super) compression: Compression,
     /// Producers for each broker. Each has a connection, a producer id and a thread.
@@ -98,11 +97,11 @@ impl Args {
     }
 }
 
-fn payload_bytes(text: &str) -> Result<usize, String> {
+fn payload_bytes(text: &str) -> Result<usize, &'static str> {
     let bytes = units::bytes(text).and_then(|bytes| usize::try_from(bytes).ok());
     bytes
-        .filter(|bytes| (STAMP_BYTES..=16 << 20).contains(bytes))
-        .ok_or_else(|| format!("expected {STAMP_BYTES} bytes to 16MiB, such as 1000 or 16KiB"))
+        .filter(|bytes| (8..=16 << 20).contains(bytes))
+        .ok_or("expected 8 bytes to 16MiB, such as 1000 or 16KiB")
 }
 
 fn duration(text: &str) -> Result<Duration, &'static str> {

@@ -1,6 +1,6 @@
 //! One connection of the consumer. It reads its partitions through a fetch session (KIP-227), and checks every batch.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use trialog_wire::wire::batch::{self, BatchError};
 use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
 use trialog_wire::wire::{ErrorCode, FetchRequest, FetchResponse, Str};
 
-use super::payload;
+use super::feed::{Feed, Feeds};
 use super::phase::{Phase, Tally};
 
 /// The Java consumer's defaults.
@@ -28,11 +28,7 @@ pub type Positions = BTreeMap<TopicPartition, Arc<AtomicI64>>;
 /// Which batches count.
 pub enum Expected {
     /// Those of the run's producers. Other clients may write to an existing topic, too.
-    Produced {
-        producers: BTreeSet<ProducerId>,
-        /// Whether their batches have the scheduled time.
-        are_stamped: bool,
-    },
+    Produced,
     /// All, up to these end offsets.
     Stored(Offsets),
 }
@@ -54,20 +50,21 @@ pub struct Fetcher {
 #[derive(Default)]
 struct Cursor {
     position: Arc<AtomicI64>,
-    next_sequences: BTreeMap<ProducerId, i32>,
+    feeds: BTreeMap<ProducerId, Feed>,
 }
 
 impl Fetcher {
-    /// `partitions` is not empty, and `broker` leads them.
+    /// `partitions` is not empty, and `broker` leads them. Takes their `feeds`.
     pub fn connect(
         client: &Client,
         broker: &str,
         partitions: &[TopicPartition],
         positions: &Positions,
+        feeds: &mut Feeds,
     ) -> Result<Fetcher, Error> {
-        let cursor = |partition| Cursor {
+        let mut cursor = |partition: &TopicPartition| Cursor {
             position: Arc::clone(&positions[partition]),
-            ..Cursor::default()
+            feeds: feeds.remove(&partition.index).unwrap_or_default(),
         };
         Ok(Fetcher {
             broker: broker.to_owned(),
@@ -198,23 +195,14 @@ impl Cursor {
             };
             let header = &view.header;
             match expected {
-                Expected::Produced {
-                    producers,
-                    are_stamped,
-                } if producers.contains(&header.producer_id) => {
-                    let next = self.next_sequences.entry(header.producer_id).or_default();
-                    if header.base_sequence != *next {
-                        return Err("missing, repeated or reordered records");
-                    }
-                    *next = batch::increment_sequence(*next, header.count);
-                    if *are_stamped {
-                        let scheduled = payload::scheduled(&view).ok_or(CORRUPT)?;
-                        tally.latencies.record(now.saturating_sub(scheduled));
-                    }
+                Expected::Produced if let Some(feed) = self.feeds.get_mut(&header.producer_id) => {
+                    let scheduled = feed.take(header);
+                    let scheduled = scheduled.ok_or("missing, repeated or reordered records")?;
+                    tally.latencies.record(now.saturating_sub(scheduled));
                     tally.add(header, now);
                 }
                 Expected::Stored(_) if !header.is_control() => tally.add(header, now),
-                Expected::Produced { .. } | Expected::Stored(_) => {}
+                Expected::Produced | Expected::Stored(_) => {}
             }
             self.position
                 .store(header.next_offset().0, Ordering::Relaxed);
@@ -227,29 +215,34 @@ impl Cursor {
 mod tests {
     use trialog_wire::wire::batch::BatchOptions;
 
-    use super::payload::Payload;
     use super::*;
+    use crate::perf::payload::Payload;
 
-    /// Two records that were scheduled at 50 µs.
+    /// A batch of two records.
     fn batch_of(producer: i64, mut sequence: i32) -> Vec<u8> {
         let identity = BatchOptions {
             producer_id: ProducerId(producer),
             ..Default::default()
         };
         Payload::new(identity, 16, 8, batch::Compression::None)
-            .next_batch(&mut sequence, Duration::from_micros(50))
+            .next_batch(&mut sequence)
             .to_vec()
     }
 
+    /// Producer 1 has scheduled all its batches at 50 µs.
     fn consume(batches: &[Vec<u8>]) -> Result<Tally, &'static str> {
-        let expected = Expected::Produced {
-            producers: [ProducerId(1)].into(),
-            are_stamped: true,
+        let (sender, feed) = Feed::open();
+        for _ in batches {
+            sender.send(Duration::from_micros(50)).unwrap();
+        }
+        let mut cursor = Cursor {
+            feeds: [(ProducerId(1), feed)].into(),
+            ..Cursor::default()
         };
         let mut tally = Tally::default();
-        Cursor::default().consume(
+        cursor.consume(
             &batches.concat().into(),
-            &expected,
+            &Expected::Produced,
             Duration::from_micros(250),
             &mut tally,
         )?;

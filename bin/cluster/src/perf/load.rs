@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use trialog_client::member::Member;
 use trialog_client::offsets::{self, Isolation, Position};
 use trialog_client::{Client, Error, Offsets, TopicPartition};
-use trialog_wire::wire::batch::Compression;
 
 use super::args::Args;
 use super::check_interrupt;
 use super::cpu::CpuTime;
+use super::feed::Feeds;
 use super::fetcher::{Expected, Fetcher, Positions};
 use super::phase::{Extent, Phase, Tally};
 use super::producer::Producer;
@@ -80,20 +80,22 @@ impl Load {
             routes.error.map_or(Ok(routes.by_leader), Err)
         })?;
         let (mut producers, mut fetchers) = (Vec::new(), Vec::new());
+        let mut feeds = Feeds::new();
         for (broker, led) in &leaders {
             for subset in distribute(led, producer_count) {
-                producers.push(Producer::connect(client, args, broker, &subset)?);
+                producers.push(Producer::connect(
+                    client, args, broker, &subset, &mut feeds,
+                )?);
             }
             for subset in distribute(led, led.len().min(args.fetchers.into())) {
-                fetchers.push(Fetcher::connect(client, broker, &subset, &positions)?);
+                fetchers.push(Fetcher::connect(
+                    client, broker, &subset, &positions, &mut feeds,
+                )?);
             }
         }
         let expected = match args.read_only {
             true => Expected::Stored(ends),
-            false => Expected::Produced {
-                producers: producers.iter().map(Producer::id).collect(),
-                are_stamped: args.compression == Compression::None,
-            },
+            false => Expected::Produced,
         };
         Ok(Load {
             producers,
@@ -135,7 +137,7 @@ impl Load {
                 }));
             let produced = match expected {
                 Expected::Stored(ends) => supervisor.await_offsets(ends).map(|()| None),
-                Expected::Produced { .. } => supervisor.await_producers(producers),
+                Expected::Produced => supervisor.await_producers(producers),
             };
             let drained = match &produced {
                 Ok(Some(tally)) if !fetchers.is_empty() => {

@@ -4,6 +4,7 @@
 
 mod args;
 mod cpu;
+mod feed;
 mod fetcher;
 mod histogram;
 mod load;

@@ -1,24 +1,13 @@
-//! The batches of the load. Their records are encoded once; each batch gets a new header, and its scheduled time in the last value.
-//!
-//! A compressed batch has no scheduled time: compressing each one would make this command the bottleneck.
+//! The batches of the load. Their records are encoded once, and each batch gets a new header.
 
-use std::io::Read;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
-use trialog_base::work::codec;
 use trialog_client::offsets::epoch_ms;
 use trialog_client::producer::encode_batch;
 use trialog_wire::wire::batch::{
-    self, BatchHeader, BatchOptions, BatchView, Compression, HEADER_LEN, RecordToWrite,
+    self, BatchHeader, BatchOptions, Compression, HEADER_LEN, RecordToWrite,
 };
-
-/// The scheduled time is in nanoseconds since the start of the phase.
-pub const STAMP_BYTES: usize = 8;
-/// The last value is followed only by its record's header count.
-const STAMP_FROM_END: usize = STAMP_BYTES + 1;
-/// Above the largest batch that the flags allow.
-const DECOMPRESSED_BYTES_MAX: u64 = 64 << 20;
 
 /// The template for the batches of one producer.
 pub struct Payload {
@@ -59,35 +48,12 @@ impl Payload {
     }
 
     /// Encodes a batch, and advances `sequence` past it.
-    pub fn next_batch(&mut self, sequence: &mut i32, scheduled: Duration) -> Bytes {
-        if self.header.compression() == Some(Compression::None) {
-            let at = self.records.len() - STAMP_FROM_END;
-            self.records[at..at + STAMP_BYTES]
-                .copy_from_slice(&(scheduled.as_nanos() as u64).to_be_bytes());
-        }
+    pub fn next_batch(&mut self, sequence: &mut i32) -> Bytes {
         self.header.base_timestamp = epoch_ms(SystemTime::now());
         self.header.max_timestamp = self.header.base_timestamp;
         self.header.base_sequence = *sequence;
         *sequence = batch::increment_sequence(*sequence, self.header.count);
         batch::header_and_body(&mut self.header, &self.records)
-    }
-}
-
-/// The scheduled time of a fetched batch, which the broker may have compressed.
-pub fn scheduled(view: &BatchView) -> Option<Duration> {
-    let stamp = |records: &[u8]| {
-        let bytes = records.last_chunk::<STAMP_FROM_END>()?.first_chunk()?;
-        Some(Duration::from_nanos(u64::from_be_bytes(*bytes)))
-    };
-    match view.header.compression()? {
-        Compression::None => stamp(&view.bytes[HEADER_LEN..]),
-        compression => {
-            let (mut records, mut budget) = (Vec::new(), DECOMPRESSED_BYTES_MAX);
-            codec::decoder_within(compression, &view.records(), &mut budget)
-                .and_then(|mut decoder| decoder.read_to_end(&mut records))
-                .ok()?;
-            stamp(&records)
-        }
     }
 }
 

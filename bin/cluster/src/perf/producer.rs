@@ -3,16 +3,17 @@
 //! It never retries: a run with a failover would not measure a steady state.
 
 use std::collections::VecDeque;
+use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use trialog_client::producer::new_identity;
 use trialog_client::{Client, Connection, Error, TopicPartition};
 use trialog_platform as platform;
-use trialog_wire::ids::ProducerId;
 use trialog_wire::wire::ProduceRequest;
 use trialog_wire::wire::produce_request::{PartitionProduceData, TopicProduceData};
 
 use super::args::Args;
+use super::feed::{Feed, Feeds};
 use super::payload::Payload;
 use super::phase::{Extent, Phase, Tally};
 
@@ -29,12 +30,19 @@ pub struct Producer {
     payload: Payload,
     /// Reused. It has one topic.
     request: ProduceRequest,
-    /// The index and next sequence number of each partition. The next batch goes to the first.
-    partitions: VecDeque<(i32, i32)>,
+    /// The next batch goes to the first.
+    partitions: VecDeque<Destination>,
     /// The number of batches in each request in flight, oldest first.
     in_flight: VecDeque<usize>,
     in_flight_max: usize,
     request_batches_max: usize,
+}
+
+/// A partition of a producer.
+struct Destination {
+    index: i32,
+    next_sequence: i32,
+    feed: Sender<Duration>,
 }
 
 /// When one producer sends its batches. The batches of all producers are numbered in rotation.
@@ -48,12 +56,13 @@ struct Schedule {
 }
 
 impl Producer {
-    /// `partitions` is not empty, and `broker` leads them.
+    /// `partitions` is not empty, and `broker` leads them. Adds a feed for each to `feeds`.
     pub fn connect(
         client: &mut Client,
         args: &Args,
         broker: &str,
         partitions: &[TopicPartition],
+        feeds: &mut Feeds,
     ) -> Result<Producer, Error> {
         let payload = Payload::new(
             new_identity(client)?,
@@ -66,6 +75,16 @@ impl Producer {
             .clamp(1, partitions.len());
         // The rotation spreads the batches in flight evenly, so a limit on their total is a limit for each partition.
         let in_flight_max = PARTITION_IN_FLIGHT_MAX * partitions.len() / request_batches_max;
+        let destinations = VecDeque::from_iter(partitions.iter().map(|partition| {
+            let (sender, feed) = Feed::open();
+            let of_partition = feeds.entry(partition.index).or_default();
+            of_partition.insert(payload.header().producer_id, feed);
+            Destination {
+                index: partition.index,
+                next_sequence: 0,
+                feed: sender,
+            }
+        }));
         Ok(Producer {
             broker: broker.to_owned(),
             connection: client.open(broker)?,
@@ -79,18 +98,11 @@ impl Producer {
                 }],
                 ..Default::default()
             },
-            partitions: partitions
-                .iter()
-                .map(|partition| (partition.index, 0))
-                .collect(),
+            partitions: destinations,
             in_flight: VecDeque::new(),
             in_flight_max: in_flight_max.min(args.in_flight.into()),
             request_batches_max,
         })
-    }
-
-    pub fn id(&self) -> ProducerId {
-        self.payload.header().producer_id
     }
 
     /// Sends the batches of producer `index` of `count`, and returns once all are acknowledged.
@@ -140,10 +152,12 @@ impl Producer {
         while batches.len() < self.request_batches_max
             && let Some(due) = schedule.due(now).filter(|due| *due <= now)
         {
-            let (index, sequence) = &mut self.partitions[0];
+            let destination = &mut self.partitions[0];
+            // A run without fetchers has dropped the feeds.
+            let _ = destination.feed.send(due);
             batches.push(PartitionProduceData {
-                index: *index,
-                records: Some(self.payload.next_batch(sequence, due)),
+                index: destination.index,
+                records: Some(self.payload.next_batch(&mut destination.next_sequence)),
                 ..Default::default()
             });
             self.partitions.rotate_left(1);
