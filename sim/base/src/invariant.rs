@@ -1,6 +1,6 @@
 //! The invariants that the checkers verify, with their names, grades and rules.
 //!
-//! The table in the simulation reference is generated from the one here.
+//! The table in `docs/invariants.md` is generated from the one here.
 
 use serde::{Deserialize, Serialize};
 

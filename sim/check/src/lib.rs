@@ -3,10 +3,13 @@
 //! [`Checker`] holds the list of all checkers and the model that they share. This package has those
 //! of logs, responses and the clients' histories. Nothing here depends on clients, plans or the world.
 //!
+//! Checkers test the precondition of a deletion or truncation at that moment. They compare the
+//! clients' history with the disks every five simulated seconds, and at the end.
+//!
 //! # Limits
 //!
-//! `docs/simulation-reference.md` has the exemptions and the main limits. These are the smaller
-//! ones.
+//! `docs/invariants.md` has the exemptions, and `docs/simulation-reference.md` the main limits. These
+//! are the smaller ones.
 //!
 //! Write gaps in a clean shutdown are not checked on hardware so slow that timeouts can expire. The
 //! group model omits byte limits and general regular expressions.

@@ -3,6 +3,10 @@
 //! The cluster has at least three controllers and four brokers, on equal hardware. One topic has the brokers' default settings, except that it
 //! keeps every record. It is created once all brokers serve, so every rack has a leader. Each of its partitions has two producers of its own, so the outage of one does not delay another.
 //! Each partition's leader also coordinates a consumer group, a transactional producer and a share group.
+//!
+//! The committers of the first partition commit twice a second, and the others every 2 s. All retry
+//! after 3 s. The coordinators' topics have the file's replication factors and minimum ISRs, but
+//! always four partitions. The share group commits a start offset directly at its coordinator.
 
 use serde_json::{Value, json};
 use trialog_base::config::replication;

@@ -1,7 +1,7 @@
 //! The catalogue of exemptions, and what each has covered in a run.
 //!
-//! A checker that skips a rule, or accepts what the rule forbids, reports it here. The simulation
-//! reference has a row for each name, with the evidence from Kafka's source.
+//! A checker that skips a rule, or accepts what the rule forbids, reports it here. The table in
+//! `docs/invariants.md` is generated from the one here.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,11 +11,11 @@ use trialog_sim_base::ids::TopicPartition;
 use crate::{Model, Offsets};
 
 macro_rules! exemptions {
-    ($($(#[$doc:meta])+ $variant:ident = $name:literal,)+) => {
+    ($($variant:ident = $name:literal, when $situation:literal, skips $unchecked:literal, evidence $evidence:literal;)+) => {
         /// A situation in which a rule does not apply.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Exemption {
-            $($(#[$doc])+ $variant,)+
+            $(#[doc = $situation] $variant,)+
         }
 
         impl Exemption {
@@ -29,61 +29,119 @@ macro_rules! exemptions {
                     $(Exemption::$variant => $name,)+
                 }
             }
+
+            /// For the manual: its situation, what is not checked there, and the evidence.
+            #[must_use]
+            pub fn description(self) -> [&'static str; 3] {
+                match self {
+                    $(Exemption::$variant => [$situation, $unchecked, $evidence],)+
+                }
+            }
         }
     };
 }
 
 exemptions! {
-    /// A fault has changed the files of a replica.
     DamagedReplica = "damaged-replica",
-    /// No intact replica can take over from a corrupt one.
+        when "A fault corrupted or damaged a replica's files",
+        skips "Until the replica is repaired, or a new replica starts without those files: its files, that it has the committed records, and the records that it compacted away before the checker saw them. An intact ISR member must still take over, and an offline replica must return if the leader is intact.",
+        evidence "`LogLoader.recoverLog`";
     NoIntactReplica = "no-intact-replica",
-    /// Lookups trust a time index that a fault has changed.
+        when "A replica is corrupt, and no intact one is in the ISR or ELR, or the metadata version cannot report it",
+        skips "The partition's compaction, client progress on it, and its final read",
+        evidence "`LogLoader.recoverLog`";
     CorruptTimeIndex = "corrupt-time-index",
-    /// A fault hides committed batches from the transaction model.
+        when "A fault corrupted a time index",
+        skips "Timestamp lookups of that partition, and the derived files, moves and removals of that replica",
+        evidence "`LogSegment.sanityCheck`";
     UnreadableBatches = "unreadable-batches",
-    /// A fault has destroyed records or metadata on purpose.
+        when "The transaction model cannot read all batches of a replica",
+        skips "That replica, until the model can read it. If damage to its files hides a batch when that batch is first committed, the coordinator's records and responses go unchecked for the rest of the run.",
+        evidence "A limit of the checker";
     DestroyedDisks = "destroyed-disks",
-    /// A node's monotonic clock has leapt, so its timeouts are early by the true time.
+        when "A disk is wiped or restored after the final read",
+        skips "The clients' history. Nodes must still not fail, and the other replicas must keep their records.",
+        evidence "A limit of the checker";
     EarlyTimeouts = "early-timeouts",
-    /// The configuration permits the loss of committed offsets.
+        when "A node's monotonic clock has leapt",
+        skips "The rules that compare a deadline, a session or a lock with the true time, for the rest of the run. The other rules of `isr`, `election`, `broker-session` and `transaction-model` still apply.",
+        evidence "A limit of the checker";
     Rollback = "rollback",
-    /// An acknowledgement precedes the commit or the sync of its records.
+        when "An election was unclean. Or all electable replicas of a partition with relaxed flushing lost power. Or the only electable replica lost its disk.",
+        skips "The [void offsets](simulation-reference.md#rollbacks). A tiered follower that has diverged may be emptying its log when it wins the election; those offsets are void too. Losses are [counted](simulation-reference.md#figures-of-risk).",
+        evidence "`PartitionChangeBuilder.electAnyLeader` and `canElectLastKnownLeader`, `LogManager.flushDirtyLogs`, `UnifiedLog.truncateTo`";
     WeakAck = "weak-ack",
-    /// A leader or coordinator responds without knowing of its successor.
+        when "A replicated partition acknowledges with `acks=1`, or with relaxed flushing",
+        skips "That the next leader has the record, unless a consumer has read it",
+        evidence "`Partition.makeLeader`";
     DeposedLeader = "deposed-leader",
-    /// A leader may have lost a producer's state to expiry, deletion or compaction.
+        when "A leader or coordinator has not learned of its successor",
+        skips "Agreement with the successor on log, epoch and committed offsets, DeleteRecords, fenced members, accepted share records, and whether a share state exists, also in a ShareFetch response",
+        evidence "`Partition.isLeader`, `SharePartition.acquire` and `fetchPersisterError`, `GroupCoordinatorService.fetchOffsets`, `ShareCoordinatorShard.maybeGetReadStateError`";
     ForgottenProducer = "forgotten-producer",
-    /// A producer has given up a batch, and has taken a new id because its epochs have run out.
+        when "A producer's batches may have been deleted, or producers expire within the run",
+        skips "After a deletion on a replicated topic, a retry may get OUT_OF_ORDER_SEQUENCE_NUMBER, or be stored twice and out of order. In transactions, epochs may decrease (after compaction, coordinator epochs). If producers expire, a batch may lie outside a transaction.",
+        evidence "`UnifiedLog.truncateFullyAndStartAt`, `ProducerStateEntry.findDuplicateBatch`, `ProducerStateManager.removeExpiredProducers`";
     FormerProducerId = "former-producer-id",
-    /// A late batch is rejected for its contents before its epoch is checked.
+        when "An idempotent producer gives up a batch, and takes a new id because its epochs have run out",
+        skips "That this batch is not appended after those of the new id, which does not fence it",
+        evidence "`ProducerAppendInfo.checkProducerEpoch`";
     InvalidLateBatch = "invalid-late-batch",
-    /// A plain producer retries a batch of which readers have seen only a part.
+        when "A late batch of an old producer epoch exceeds a size or timestamp limit",
+        skips "That its error is INVALID_PRODUCER_EPOCH",
+        evidence "`UnifiedLog.append`";
     PartialBatch = "partial-batch",
-    /// Compaction may have emptied the batch with the greatest timestamp.
+        when "Compaction, a deletion or a rollback may hide part of a batch that a plain producer then retries",
+        skips "The order in which the records of that batch first appear",
+        evidence "`Cleaner.shouldRetainRecord`";
     EmptiedBatch = "emptied-batch",
-    /// A replica was absent while records were deleted, or a tombstone was cleaned.
+        when "Compaction may have emptied a batch",
+        skips "That a lookup of the maximum timestamp finds a record",
+        evidence "`UnifiedLog.fetchOffsetByTimestamp`";
     MissedDeletion = "missed-deletion",
-    /// A transaction was incomplete when its coordinator changed.
+        when "A replica was fenced during DeleteRecords, and is then elected from the ELR, or it became live while the request waited for another partition. Or a replica is assigned, wiped, damaged or repaired after another replica has cleaned a tombstone.",
+        skips "That it lacks the deleted records",
+        evidence "`Partition.lowWatermarkIfLeader`, `DelayedDeleteRecords`, `Cleaner.shouldRetainRecord`, `LogManager.isStrayReplica`";
     InheritedTransaction = "inherited-transaction",
-    /// A recovered replica does not know which of its markers are uncommitted.
+        when "A transaction is incomplete when its coordinator changes",
+        skips "That later writes of its producer epoch are inside a transaction",
+        evidence "`TransactionCoordinator.handleVerifyPartitionsInTransaction`";
     RecoveredMarkers = "recovered-markers",
-    /// A group or its offsets have expired, or compaction has removed its last records.
+        when "A replica is opened or truncated",
+        skips "That its uncommitted transaction markers hold back the last stable offset",
+        evidence "`ProducerStateManager.unreplicatedTxns`";
     ExpiredGroup = "expired-group",
-    /// A group starts an epoch because the racks of a partition have changed.
+        when "A group has expired, or has only outdated records; in a cluster, `offsets.retention.minutes` is 30 or less",
+        skips "That its generations keep increasing, whether it exists after a load, and that a member finds its offset under another coordinator's clock. The group model still checks each expiry.",
+        evidence "`GroupCoordinatorShard.cleanupGroupMetadata`, `OffsetMetadataManager.replay`, `OffsetExpirationConditionImpl.isOffsetExpired`";
     ChangedRacks = "changed-racks",
-    /// A leader is elected from outside the ISR.
+        when "The racks of a subscribed partition have changed",
+        skips "A new group epoch at the first heartbeat after a load or topic change",
+        evidence "`Utils.computeTopicHash`";
     ElectionOutsideIsr = "election-outside-isr",
-    /// A restarted broker cannot tell the deleted log of a returned replica from a lost one.
+        when "A leader is elected from the ELR, or one record empties the ELR",
+        skips "That a reassignment completes in that record; the election of the last known leader in it",
+        evidence "`PartitionChangeBuilder.build` and `canElectLastKnownLeader`";
     ReturnedReplica = "returned-replica",
-    /// A broker without a previous epoch has stopped before its registration was committed.
+        when "A replica was removed from a broker and assigned to it again, and the broker restarts without its log. Either the replica has been electable since, or it is no longer being added while the disk still lists the deleted log.",
+        skips "That the broker keeps its previous broker epoch. It cannot tell the deleted log from a lost one.",
+        evidence "A rule of Trialog";
     AbandonedRegistration = "abandoned-registration",
-    /// No response shows whether an admin's change has happened.
+        when "A broker requests a registration without a previous epoch, as at its first start, and stops before the commit",
+        skips "That its next incarnation has a previous epoch. It is eligible for no partition.",
+        evidence "A rule of Trialog";
     UnknownOutcome = "unknown-outcome",
-    /// A fetch of several partitions returns no records of one that it must first download.
+        when "An admin request timed out, lost its connection or overlapped another",
+        skips "Whether that change happened, until the request's deadline has passed",
+        evidence "`NodeToControllerRequestThread.handleResponse`";
     PendingDownload = "short-response",
-    /// A replica has no record between the fetch offset and the end of what the consumer may read.
+        when "A fetch has several partitions, and the first one with records waits for the object store",
+        skips "That this partition has a batch",
+        evidence "`DelayedRemoteFetch.onComplete`";
     FinalGap = "final-gap",
+        when "Compaction has left an intact replica no record between the fetch offset and the end of what the consumer may read. Or kafka-go's fetch has only empty batches there.",
+        skips "That the fetch returns a batch",
+        evidence "`LocalLog.read`, `LogSegment.read`";
 }
 
 /// How much a run has relied on one exemption.

@@ -340,7 +340,7 @@ const DELEGATED: &[Cause] = rows! {
         | INVALID_REQUEST => "`voter-set` checks it for the operator", case::always;
 };
 
-/// No checker verifies these causes. A predicate is only a precondition. The manual lists them.
+/// No checker verifies these causes. A predicate is only a precondition.
 const UNVERIFIED: &[Cause] = rows! {
     &[Produce]; NOT_ENOUGH_REPLICAS | CONCURRENT_TRANSACTIONS | TRANSACTION_ABORTABLE
         | INVALID_PRODUCER_ID_MAPPING
