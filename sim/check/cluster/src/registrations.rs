@@ -4,16 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trialog_base::io::Input;
+use trialog_base::io::{Effect, Input};
+use trialog_coordinator::TraceEvent;
+use trialog_group::Groups;
 use trialog_metadata::{Image, features};
-use trialog_sim_base::net::MachineId;
+use trialog_sim_base::net::{ConnRole, MachineId, conn_role};
 use trialog_sim_base::{Invariant, Subject};
 use trialog_sim_machine::{Machine, machine_of, node_id};
 use trialog_sim_model::Model;
 use trialog_sim_model::exemptions::Exemption;
 use trialog_sim_model::observation::{Check, PeerRequest, Step};
 use trialog_sim_model::replicas::ReplicaChange;
-use trialog_sim_model::traffic::body;
+use trialog_sim_model::traffic::{Call, LENGTH, body};
 use trialog_wire::ids::Uuid;
 use trialog_wire::wire::{ApiKey, BrokerRegistrationRequest};
 
@@ -30,9 +32,9 @@ pub struct Registrations {
     claimed: BTreeSet<Uuid>,
     /// Incarnations that have appeared in the metadata.
     registered: BTreeSet<Uuid>,
-    /// The last incarnation of each broker that has requested a registration.
+    /// The running incarnation of each broker, once it has sent a request for its registration.
     requesting: BTreeMap<i32, Uuid>,
-    /// The incarnations of `unclean` that ended before they appeared in the metadata.
+    /// The incarnations that ended before they appeared in the metadata.
     abandoned: BTreeSet<Uuid>,
     /// The incarnation of each broker in the previous image.
     brokers: BTreeMap<i32, Uuid>,
@@ -45,13 +47,32 @@ impl Check for Registrations {
         self.returned.before_step(step, model.replicas());
     }
 
+    /// A request may arrive after its sender has ended, so only its sending shows which incarnation
+    /// runs.
+    fn on_step(
+        &mut self,
+        _: &Step<'_>,
+        effects: &[Effect],
+        _: &mut Vec<TraceEvent<Groups>>,
+        model: &mut Model,
+    ) {
+        for effect in effects {
+            if let Effect::Send { conn, parts } = effect
+                && conn_role(*conn) == ConnRole::Outbound
+                && let Some(call) = Call::parse(*conn, parts.to_bytes().slice(LENGTH..), model.now)
+                && call.api == ApiKey::BrokerRegistration
+                && let Some(request) = call.decode::<BrokerRegistrationRequest>()
+            {
+                (self.requesting).insert(request.broker_id, request.incarnation_id);
+            }
+        }
+    }
+
     fn on_peer_request(&mut self, request: &PeerRequest<'_>, _: &mut Model) {
         if request.header.api == ApiKey::BrokerRegistration
             && let Some(request) =
                 body::<BrokerRegistrationRequest>(&mut request.body.clone(), request.header.version)
         {
-            self.requesting
-                .insert(request.broker_id, request.incarnation_id);
             if request.previous_broker_epoch == -1 {
                 self.unclean.insert(request.incarnation_id);
             } else {
@@ -72,7 +93,7 @@ impl Check for Registrations {
 
     fn on_process_end(&mut self, machine: MachineId, _: &mut Model) {
         let ended = self.requesting.remove(&node_id(machine));
-        let is_abandoned = |id: &Uuid| self.unclean.contains(id) && !self.registered.contains(id);
+        let is_abandoned = |id: &Uuid| !self.registered.contains(id);
         self.abandoned.extend(ended.filter(is_abandoned));
     }
 
@@ -101,7 +122,7 @@ impl Check for Registrations {
             {
                 if may_seem_lost {
                     model.exempt(Exemption::ReturnedReplica);
-                } else if self.abandoned.contains(previous) {
+                } else if self.abandoned.contains(previous) && self.unclean.contains(previous) {
                     // The previous incarnation was eligible nowhere, and never learned its epoch.
                     // Kafka's `BrokerServer.shutdown` then stores -1 for the next one too.
                     model.exempt(Exemption::AbandonedRegistration);
@@ -145,5 +166,37 @@ impl Registrations {
                 model.violate_of(subject, Invariant::Isr, message);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use trialog_wire::ids::ConnId;
+    use trialog_wire::wire::request_frame;
+
+    use super::*;
+
+    #[test]
+    fn a_registration_is_abandoned_even_if_its_request_has_not_arrived() {
+        let (mut checker, mut model) = (Registrations::default(), Model::default());
+        let request = BrokerRegistrationRequest {
+            broker_id: node_id(0),
+            incarnation_id: Uuid([7; 16]),
+            ..Default::default()
+        };
+        let mut conns = (0..u64::BITS - 1).map(|shift| ConnId(3 << shift));
+        let outbound = conns.find(|conn| conn_role(*conn) == ConnRole::Outbound);
+        let send = Effect::Send {
+            conn: outbound.expect("two adjacent bits mark such a connection"),
+            parts: request_frame(4, 0, None, &request).expect("a valid request"),
+        };
+        let step = Step {
+            now: 0,
+            machine: 0,
+            machines: &[],
+        };
+        checker.on_step(&step, &[send], &mut Vec::new(), &mut model);
+        checker.on_process_end(0, &mut model);
+        assert!(checker.abandoned.contains(&request.incarnation_id));
     }
 }
