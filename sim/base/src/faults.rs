@@ -302,8 +302,8 @@ catalogue! {
     OverlappingUploads "overlapping-uploads": Targeted, on Any, nodes 3, seeds 90 every 20;
     /// The wall clock and the monotonic clock of one node both jump days ahead.
     ClockLeap "clock-leap": Process, on Node, nodes 3, seeds 6 every 30;
-    /// One change to a file takes seconds, while all other disk operations complete. The node may be isolated meanwhile.
-    HeldOperation "held-operation": Targeted, on Node, nodes 1, seeds 25 every 10, lasts 1500 to 9000, involves [SlowDisk, Isolation];
+    /// One change to a file takes seconds, while all other disk operations complete. Or a leader is isolated until it is deposed, and its journal write takes that much longer.
+    HeldOperation "held-operation": Targeted, on Node, nodes 1, seeds 25 every 10, lasts 1500 to 6000, involves [SlowDisk, Isolation];
     /// A broker leads several partitions of a transactional topic, and hands one over just before their markers arrive.
     RejectedMarker "rejected-marker": Targeted, on Any, nodes 3, seeds 20 every 8, lasts 2000 to 4000;
 }

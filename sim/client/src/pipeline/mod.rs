@@ -43,8 +43,8 @@ pub struct Pipeline {
     /// Their `delete.retention.ms`, instead of 2 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete_retention_ms: Option<u32>,
-    /// The `retention.bytes` of the output. With it, readers also delete the records that they have
-    /// read. The input keeps all records, because the copiers must copy each.
+    /// The `retention.bytes` of the output. With it, readers also delete records.
+    /// The input keeps all records, because the copiers must copy each.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output_retention_bytes: Option<u32>,
     /// The topics are tiered.

@@ -17,6 +17,8 @@ use crate::{Client, Cx};
 
 /// The timestamp with which ListOffsets names the log start.
 const EARLIEST: i64 = -2;
+/// The offset with which DeleteRecords also deletes the batches of open transactions.
+const HIGH_WATERMARK: i64 = -1;
 
 /// The request that a reader sends next, or whose response it awaits.
 #[derive(Clone, Copy, Debug)]
@@ -69,9 +71,11 @@ impl Reader {
         }
         self.step = Step::Fetch;
         if !self.is_winding_down && self.pipeline.deletes_records(self.current) {
-            self.step = match cx.below(4, 5) {
-                0 => Step::Delete((self.positions[&self.current] - cx.below(12, 6) as i64).max(0)),
-                1 => Step::FindStart,
+            let position = self.positions[&self.current];
+            self.step = match cx.below(8, 5) {
+                0 => Step::Delete(HIGH_WATERMARK),
+                1 => Step::Delete((position - cx.below(12, 6) as i64).max(0)),
+                2 | 3 => Step::FindStart,
                 _ => Step::Fetch,
             };
         }

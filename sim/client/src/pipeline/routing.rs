@@ -179,7 +179,10 @@ fn topic_configs(
         ("min.insync.replicas", min_isr),
     ];
     let rolled = pipeline.segment_ms.map(|ms| ("segment.ms", ms.into()));
-    let numbers = numbers.into_iter().chain(rolled);
+    // The broker's local retention may exceed the topic's total one, which is invalid.
+    let local = retention_bytes.filter(|_| pipeline.tiered);
+    let local = local.map(|bytes| ("local.retention.bytes", i64::from(bytes / 4)));
+    let numbers = numbers.into_iter().chain(rolled).chain(local);
     let texts = [
         ("cleanup.policy", policy),
         ("min.cleanable.dirty.ratio", "0.1"),

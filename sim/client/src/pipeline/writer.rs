@@ -59,6 +59,8 @@ struct Process {
     producer: Option<(i64, i16)>,
     /// The next sequence for each partition.
     sequences: BTreeMap<Stream, i32>,
+    /// The offset of the last acknowledged batch in each partition.
+    last_batches: BTreeMap<Stream, i64>,
     /// The next input offsets; `None` until they are fetched.
     positions: Option<BTreeMap<Stream, i64>>,
     /// The lowest offsets that the OffsetFetch in flight may return.
@@ -375,7 +377,7 @@ impl Writer {
         // A leader that has started over as a follower lacks the producer's deleted batches
         // (`UnifiedLog.truncateFullyAndStartAt`).
         let is_deleted = matches!(step, Step::Produce(stream, _)
-            if cx.nodes > 1 && cx.checker.highest_start_of_dir(&stream.to_string()) > 0);
+            if cx.nodes > 1 && self.process.last_batch(stream) < cx.checker.highest_start_of_dir(&stream.to_string()));
         let lacks_state = error == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER
             && (self.can_expire || is_misrouted || is_deleted);
         // A pipelined batch may still be appended.
@@ -441,6 +443,9 @@ impl Writer {
                 if result.error_code == ErrorCode::NONE {
                     let sequence = self.process.sequences.entry(*stream).or_default();
                     *sequence = sequence_after(*sequence, written.len());
+                    self.process
+                        .last_batches
+                        .insert(*stream, result.base_offset);
                     for (offset, record) in (result.base_offset..).zip(written) {
                         cx.checker.transactional_ack(*stream, offset, *record);
                     }
@@ -631,6 +636,10 @@ impl Client for Writer {
 }
 
 impl Process {
+    fn last_batch(&self, stream: Stream) -> i64 {
+        self.last_batches.get(&stream).copied().unwrap_or(0)
+    }
+
     fn position(&self, input: Stream) -> i64 {
         let positions = self.positions.as_ref();
         positions

@@ -93,8 +93,12 @@ pub fn audit_marked_producers(env: &mut Env) {
         let leader = topic.and_then(|topic| led_replica(env, (topic, stream.index)));
         leader.is_some_and(|(node, replica)| {
             let producer = node.store().producer(replica.log, ProducerId(*producer_id));
-            // A replica that has started over after the marker has never seen it.
-            let start = node.store().view(replica.log).map_or(0, |log| log.start.0);
+            // A follower that has started over after the marker has never seen it.
+            let log = node
+                .store()
+                .view(replica.log)
+                .filter(|_| env.machines.len() > 1);
+            let start = log.map_or(0, |log| log.log_start.0);
             (start..replica.high_watermark().0).contains(offset) && producer.is_none()
         })
     });

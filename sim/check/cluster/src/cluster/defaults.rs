@@ -64,7 +64,7 @@ pub(super) fn internal_factor(name: &str) -> Option<BrokerKey<i64>> {
 }
 
 /// The target of the change, if the controller may start it without a request. It only adds active
-/// brokers, up to the factor that a topic awaits, or to three replicas of an internal topic.
+/// brokers, up to three replicas, to an internal topic or to one that awaits so many.
 pub(super) fn growth(
     cx: Context<'_>,
     metadata: &Metadata,
@@ -80,7 +80,7 @@ pub(super) fn growth(
     let cluster = metadata.configs.get(&Resource::all_brokers());
     let state = cluster.and_then(|all| all.get(&StateKey::Growth(topic).to_string()));
     let factor = match state.map(|state| Growth::decode(state)) {
-        Some(Some(Growth::Pending(factor))) => factor,
+        Some(Some(Growth::Pending(factor))) => factor.min(3),
         Some(_) => return None,
         None => {
             let key = internal_factor(&metadata.name(topic))?;

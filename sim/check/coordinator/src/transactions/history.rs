@@ -17,15 +17,30 @@ pub(super) struct History {
     pub replay: Replay,
     /// Compaction may remove a producer's last marker, and a new replica then lacks its coordinator epoch (`Cleaner.cleanInto`).
     pub is_compacted: bool,
-    /// The latest producer epoch and coordinator epoch of each producer id.
-    epochs: BTreeMap<i64, (i16, i32)>,
+    /// By producer id.
+    latest: BTreeMap<i64, Latest>,
     /// Each with the time of its commit.
     markers: Vec<(u64, Producer, Marker)>,
 }
 
+/// The latest epochs of a producer, each with the offset of the last batch that had one.
+#[derive(Clone, Copy, Debug)]
+struct Latest {
+    epoch: (i16, i64),
+    coordinator_epoch: (i32, i64),
+}
+
+/// A rule that a leader has broken, provided that it knew an earlier batch of the producer.
+pub(super) struct Broken {
+    pub invariant: Invariant,
+    pub what: String,
+    /// The offset of that earlier batch.
+    pub known_offset: i64,
+}
+
 impl History {
-    /// Appends a batch that was committed at `now`. Returns the rule that its leader broke, provided that it has forgotten no producer.
-    pub fn push(&mut self, batch: &Batch, now: u64) -> Option<(Invariant, String)> {
+    /// Appends a batch that was committed at `now`.
+    pub fn push(&mut self, batch: &Batch, now: u64) -> Option<Broken> {
         let broken = self.admit(batch);
         self.markers
             .extend(batch.marker.map(|marker| (now, batch.producer(), marker)));
@@ -33,24 +48,35 @@ impl History {
         broken
     }
 
-    fn admit(&mut self, batch: &Batch) -> Option<(Invariant, String)> {
+    fn admit(&mut self, batch: &Batch) -> Option<Broken> {
         let (id, epoch) = Some(batch.producer()).filter(|(id, _)| *id >= 0)?;
-        let latest = self.epochs.entry(id).or_insert((epoch, i32::MIN));
-        let coordinator = batch
-            .marker
-            .map_or(latest.1, |marker| marker.coordinator_epoch);
-        let (epoch_before, coordinator_before) = std::mem::replace(latest, (epoch, coordinator));
+        let latest = self.latest.entry(id).or_insert(Latest {
+            epoch: (epoch, batch.offset()),
+            coordinator_epoch: (i32::MIN, batch.offset()),
+        });
+        let ((epoch_before, last_batch), (coordinator_before, last_marker)) =
+            (latest.epoch, latest.coordinator_epoch);
+        latest.epoch = (epoch, batch.offset());
+        if let Some(marker) = batch.marker {
+            latest.coordinator_epoch = (marker.coordinator_epoch, batch.offset());
+        }
+        let (coordinator, _) = latest.coordinator_epoch;
+        let broken = |invariant, what, known_offset| Broken {
+            invariant,
+            what,
+            known_offset,
+        };
         if epoch < epoch_before {
             let what = format!(
                 "has epoch {epoch} of producer {id}, after a batch of epoch {epoch_before}"
             );
-            return Some((Invariant::Fencing, what));
+            return Some(broken(Invariant::Fencing, what, last_batch));
         }
         if coordinator < coordinator_before && !self.is_compacted {
             let what = format!(
                 "is a marker of coordinator epoch {coordinator} for producer {id}, after one of epoch {coordinator_before}"
             );
-            return Some((Invariant::Fencing, what));
+            return Some(broken(Invariant::Fencing, what, last_marker));
         }
         let open = self
             .replay
@@ -58,7 +84,7 @@ impl History {
             .find(|span| span.producer_id == id)?;
         (!batch.header.is_transactional()).then(|| {
             let what = format!("is not transactional, but producer {id} has had an open transaction since offset {}", open.first);
-            (Invariant::TransactionModel, what)
+            broken(Invariant::TransactionModel, what, last_batch)
         })
     }
 

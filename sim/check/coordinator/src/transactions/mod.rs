@@ -38,7 +38,7 @@ use trialog_wire::wire::{
 use coordinator::{Append, Context, Coordinator};
 use history::{Histories, PartitionName};
 pub use replay::AbortedTransaction;
-use replay::Batch;
+use replay::{Batch, Span};
 use replica::{Difference, OpenReplica, ReplicaLog};
 use responses::{APIS, Exchange, InFlight};
 pub use standalone::Standalone;
@@ -219,13 +219,19 @@ impl TransactionModel {
         stable: i64,
         model: &mut Model,
     ) {
-        // A replica that starts over does not know the transactions whose batches are deleted.
+        let Some(history) = self.histories.get(partition) else {
+            return;
+        };
+        // A replica that starts over knows a transaction only from the batches that remain.
         let start = model.highest_start_of_dir(&format!("{}-{}", partition.0, partition.1));
-        let history = self.histories.get(partition).into_iter();
-        let open = history.flat_map(|history| history.replay.open_spans());
-        let mut open = open.filter(|span| span.first >= start);
+        let is_passed = |span: &Span| {
+            let batches = history.replay.batches_from(start.max(span.first));
+            let mut batches = batches.take_while(|batch| batch.offset() < stable);
+            batches.any(|batch| batch.producer().0 == span.producer_id)
+        };
+        let mut open = history.replay.open_spans();
         if let Some(span) =
-            open.find(|span| span.first < stable && self.coordinator.is_undecided(span.producer_id))
+            open.find(|span| is_passed(span) && self.coordinator.is_undecided(span.producer_id))
         {
             let message = format!(
                 "{}-{}: a client received the last stable offset {stable}, but the transaction of producer {} at offset {} is open",
@@ -463,10 +469,13 @@ impl TransactionModel {
         match history.push(batch, model.now) {
             // A follower that starts over lacks the deleted producers (Kafka's
             // `UnifiedLog.truncateFullyAndStartAt`).
-            Some(_) if self.producers_expire || model.highest_start_of_dir(&log) > 0 => {
+            Some(broken)
+                if self.producers_expire
+                    || broken.known_offset < model.highest_start_of_dir(&log) =>
+            {
                 exempt(Exemption::ForgottenProducer, model)
             }
-            Some(broken) => return Err(broken),
+            Some(broken) => return Err((broken.invariant, broken.what)),
             None => {}
         }
         let stray = match batch.marker {
