@@ -460,6 +460,12 @@ impl Connections {
             .is_none_or(Connection::is_gone)
     }
 
+    /// Whether a response to the request would still be sent.
+    pub fn is_open(&self, ctx: &RequestContext) -> bool {
+        let connection = self.connections.get(&ctx.conn);
+        connection.is_some_and(Connection::is_open)
+    }
+
     /// Whether a member of a group may send its heartbeats on `conn`.
     pub fn has_joined_group(&self, conn: ConnId) -> bool {
         let connection = self.connections.get(&conn);

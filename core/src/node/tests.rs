@@ -22,6 +22,7 @@ mod quotas;
 mod replication;
 mod rereads;
 mod response_memory;
+mod share_fetches;
 mod strays;
 mod wide_produce;
 mod world;

@@ -342,12 +342,13 @@ impl PendingFetch {
     fn respond(self, cx: &mut Cx, env: &mut Env) {
         self.unwatch(env);
         let mut results = BTreeMap::new();
-        if env
+        // Records that no response can deliver would use up one of their attempts.
+        let is_current = env
             .handlers
             .share
             .sessions
-            .is_current(&self.member, self.ctx.id)
-        {
+            .is_current(&self.member, self.ctx.id);
+        if is_current && env.conns.is_open(&self.ctx) {
             results = self.acquire(cx, env);
         }
         for (key, result) in &self.acknowledged {

@@ -34,6 +34,8 @@ pub struct World {
     pub waiting: VecDeque<Effect>,
     /// Syncs do not complete while this is true.
     pub hold_syncs: bool,
+    /// The node does not learn that its closes have completed while this is true.
+    pub hold_closes: bool,
     /// The disk is full: no file grows while this is true.
     pub full: bool,
     /// Produce requests arrive decoded and checked.
@@ -86,6 +88,7 @@ impl World {
             halted: None,
             waiting: VecDeque::new(),
             hold_syncs: false,
+            hold_closes: false,
             full: false,
             prepares: false,
             hold_directory: None,
@@ -199,7 +202,7 @@ impl World {
                 Effect::Resume { conn } => self.clients.get_mut(&conn).unwrap().paused = false,
                 Effect::Close { conn, why } => {
                     self.clients.get_mut(&conn).unwrap().closed = Some(why);
-                    closed.push(conn);
+                    closed.extend((!self.hold_closes).then_some(conn));
                 }
                 Effect::FrameLimit { .. } => {}
                 Effect::Halt { halt } => self.halted = Some(halt),
