@@ -226,7 +226,7 @@ impl TransactionModel {
         let start = model.highest_start_of_dir(&format!("{}-{}", partition.0, partition.1));
         let is_passed = |span: &Span| {
             let batches = history.replay.batches_from(start.max(span.first));
-            let mut batches = batches.take_while(|batch| batch.offset() < stable);
+            let mut batches = batches.take_while(|batch| batch.offset().max(start) < stable);
             batches.any(|batch| batch.producer().0 == span.producer_id)
         };
         let mut open = history.replay.open_spans();
