@@ -55,6 +55,10 @@ impl Quorum {
             && (self.is_vote_suspended(cx, end)
                 || self.reports.withholds_vote(cx, &self.membership, end));
         if self.is_storing_snapshot() || self.log.is_truncating() || is_unfit {
+            if is_unfit && self.is_alone() {
+                // No leader may count this node among its voters any more.
+                self.request_leader(cx, store);
+            }
             // Wait for a leader instead.
             return self.unattached(cx);
         }

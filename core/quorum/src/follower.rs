@@ -423,6 +423,9 @@ impl Quorum {
         let Some(partition) = self.accept_response(cx, store, response) else {
             return;
         };
+        if self.stores_required_end(cx, store, &partition) {
+            return;
+        }
         if partition.diverging_epoch.epoch >= 0 {
             return self.on_diverging_epoch(cx, store, &partition);
         }

@@ -58,6 +58,7 @@ trialog_base::mutants! {
     StartSecondQuorum,
     TrustFormattedVoter,
     TrustRestoredVotes,
+    LeadAloneBehindLeader,
 }
 
 trialog_base::marks! {

@@ -60,7 +60,8 @@ impl Quorum {
         let is_readable = reader.resume().is_ok();
         self.membership.restore(&self.config, id, &reader.head);
         let (_, end) = store.bounds(log);
-        if is_readable && !self.is_alone() {
+        // A voter that was catching up has fetched that snapshot.
+        if is_readable && (!self.is_alone() || self.state.lacks_committed(id.end)) {
             self.reset_to_snapshot(cx, store, log, id);
             return Ok(());
         }

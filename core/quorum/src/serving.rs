@@ -83,6 +83,7 @@ impl Quorum {
         let differs = |id: SnapshotId| last < id.epoch || (from == id.end && last != id.epoch);
         let is_behind = from < start || oldest.is_some_and(differs);
         if start > Offset(0) && is_behind {
+            response.high_watermark = self.reported_high_watermark();
             if let Some(id) = self.snapshots.newest() {
                 response.snapshot_id = TheirSnapshotId {
                     end_offset: id.end.0,
@@ -127,13 +128,7 @@ impl Quorum {
             from,
             last,
         );
-        // A new leader's high watermark may lag behind the committed records, so it reports none until its first record is committed.
-        let is_reliable = self.role.has_committed_epoch(&self.log);
-        let committed = if is_reliable {
-            self.log.high_watermark().0
-        } else {
-            -1
-        };
+        let committed = self.reported_high_watermark();
         response.high_watermark = committed;
         response.last_stable_offset = committed;
         let read = Read {
@@ -164,6 +159,16 @@ impl Quorum {
                 response.error_code = ErrorCode(error.code());
                 FetchOutcome::Ready(Box::new(response))
             }
+        }
+    }
+
+    /// A new leader's high watermark may lag behind the committed records, so it reports none until
+    /// its first record is committed.
+    fn reported_high_watermark(&self) -> i64 {
+        if self.role.has_committed_epoch(&self.log) {
+            self.log.high_watermark().0
+        } else {
+            -1
         }
     }
 

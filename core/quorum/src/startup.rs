@@ -10,11 +10,14 @@ use trialog_wire::batch;
 use trialog_wire::ids::{NodeId, Offset};
 
 use super::local_log::chunk_read;
+use super::log_end::LogEnd;
 use super::{
     CHUNK_BYTES, Checkpoint, MetadataLog, Phase, Quorum, QuorumEvent, Role, checkpoint, divergence,
     readable, records, state_file,
 };
 use crate::instrumentation::Mutant;
+
+const ONCE_ALONE: &str = "This node's metadata log names it as the only voter, but lacks records that were committed later. The node waits for the active controller. If no other controller is left, recover the quorum from the node with the longest metadata log: see `trialog recover --help`.";
 
 /// The bytes of one read in the search for voter sets, which decodes control batches only.
 const SCAN_BYTES: u32 = 512 << 10;
@@ -169,9 +172,16 @@ impl Quorum {
         if is_dynamic && !self.config.static_voters.is_empty() {
             super::note(cx, "The quorum is dynamic (kraft.version 1), so controller.quorum.voters only supplies addresses. Replace it with controller.quorum.bootstrap.servers.".to_owned());
         }
-        if self.is_alone() {
+        let end = LogEnd {
+            epoch: self.last_written_epoch(store),
+            offset: log_end,
+        };
+        if self.is_alone() && !self.is_known_short(cx, end) {
             self.start_alone(cx, store, log_end);
         } else {
+            if self.is_alone() {
+                super::note(cx, ONCE_ALONE.to_owned());
+            }
             self.applier.emit(QuorumEvent::Joined);
             self.join(cx, store);
         }

@@ -107,10 +107,13 @@ pub(super) struct VoteCopy {
     pub fingerprint: u64,
     /// When the files of that directory were created. Releases before 0.9.0 did not record it.
     pub created_ns: Option<u64>,
-    /// A start has found the directory restored, and `quorum-state` may still be the backup's.
+    /// `state` may lack votes: a start has found the directory restored, and `quorum-state` may still
+    /// be the backup's, or the voter is catching up without that file.
     pub is_restored: bool,
     /// This voter elects no shorter log.
     pub min_log_end: Option<LogEnd>,
+    /// This voter does not lead alone with a log that ends earlier.
+    pub required_end: Offset,
 }
 
 /// The text of a [`COPY_NAME`] with which its voter votes only for logs that reach `end`; `None` if
@@ -131,8 +134,10 @@ impl VoteCopy {
         });
         let created = self.created_ns.map(|ns| format!("\"createdNs\":{ns},"));
         let (created, restored) = (created.unwrap_or_default(), self.is_restored);
+        let required = Some(self.required_end).filter(|end| *end > Offset(0));
+        let required = required.map_or(String::new(), |end| format!("\"requiredEnd\":{end},"));
         format!(
-            "{state}\n{{\"version\":0,\"fingerprint\":{fingerprint},{created}\"restored\":{restored},\"minLogEpoch\":{epoch},\"minLogEnd\":{offset}}}\n"
+            "{state}\n{{\"version\":0,\"fingerprint\":{fingerprint},{created}{required}\"restored\":{restored},\"minLogEpoch\":{epoch},\"minLogEnd\":{offset}}}\n"
         )
     }
 
@@ -148,6 +153,7 @@ impl VoteCopy {
             created_ns: find("createdNs").and_then(|ns| ns.parse().ok()),
             is_restored: find("restored") == Some("true"),
             min_log_end: (offset >= Offset(0)).then_some(LogEnd { epoch, offset }),
+            required_end: Offset(find("requiredEnd").map_or(Ok(0), str::parse).ok()?),
         })
     }
 }

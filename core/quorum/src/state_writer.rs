@@ -9,7 +9,7 @@ use bytes::Bytes;
 use trialog_base::io::Cx;
 use trialog_base::peer::PeerRequest;
 use trialog_log::ReadId;
-use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Uuid};
+use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
 
 use super::membership::Membership;
 use super::{LogEnd, MetadataLog, QuorumState, ReplicaKey, SentRequest, state_file};
@@ -44,8 +44,12 @@ pub(super) struct StateWriter {
     /// The result of the survey: this node elects no shorter log, not even its own. The copy keeps
     /// it across restarts, so it can hold with any `record`.
     min_log_end: Option<LogEnd>,
-    /// The `quorum-state` on disk is from a backup. The copy says so until that file is replaced,
-    /// because the next start may no longer see the signs of the restore.
+    /// A leader has committed the offsets below this one, which this node lacked when it began to
+    /// catch up. The copy keeps it across restarts.
+    required_end: Offset,
+    /// The `quorum-state` on disk is missing or from a backup. The copy says so until that file is
+    /// replaced, because the next start must not trust the copy, and may no longer see the signs of a
+    /// restore.
     is_file_restored: bool,
     /// The writes of `quorum-state` and its copy that are in progress.
     saving: Vec<ReadId>,
@@ -67,6 +71,7 @@ impl StateWriter {
             record: VoteRecord::Blank,
             copy: CopyStatus::Unneeded,
             min_log_end: None,
+            required_end: Offset(0),
             is_file_restored: false,
             saving: Vec::new(),
             unsaved: false,

@@ -8,6 +8,7 @@
 
 use trialog_base::io::Cx;
 use trialog_base::mutate;
+use trialog_wire::fetch_response::PartitionData;
 use trialog_wire::ids::{LeaderEpoch, NodeId, Offset};
 
 use super::epochs::EPOCH_LIMIT;
@@ -37,7 +38,47 @@ impl Quorum {
         let awaits_reports = self.is_surveying() && !begins_cluster && !self.is_alone();
         mutate!(cx.mutants, Mutant::VoteWithBlankDisk if self.has_blank_log()
             => let awaits_reports = false);
-        awaits_reports || self.state.is_below_survey(end)
+        awaits_reports || self.is_known_short(cx, end)
+    }
+
+    /// Whether a log that ends at `end` lacks records that are, or may be, committed.
+    ///
+    /// The only voter needs no other vote, so nothing else would stop it. Suppose that A was the only
+    /// voter, added B and C, and has lost its log. It catches up from a snapshot of the time when it
+    /// was alone, and would then lead without all later records. So a voter that catches up first
+    /// stores its leader's high watermark, and does not stand alone before it has reached that.
+    pub(super) fn is_known_short(&self, cx: &mut Cx, end: LogEnd) -> bool {
+        let lacks_committed = self.is_alone() && self.state.lacks_committed(end.offset);
+        mutate!(cx.mutants, Mutant::LeadAloneBehindLeader => let lacks_committed = false);
+        lacks_committed || self.state.is_below_survey(end)
+    }
+
+    /// Stores how far this controller must catch up, if the leader's `response` shows that. True if
+    /// the response must be dropped: a crash may leave any prefix of it, so the write comes first.
+    pub(super) fn stores_required_end<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        response: &PartitionData,
+    ) -> bool {
+        let snapshot_end = Some(Offset(response.snapshot_id.end_offset)).filter(|end| end.0 >= 0);
+        let end = snapshot_end.unwrap_or(self.log.end());
+        // The voters of a static quorum never change, but a snapshot may hide its upgrade.
+        let is_dynamic = self.kraft_version() > 0 || self.config.static_voters.is_empty();
+        let is_catching_up = snapshot_end.is_some()
+            || self.state.lacks_committed(end)
+            || (is_dynamic && self.is_surveying());
+        // A leader that reports no high watermark has at least one record after its snapshot.
+        let after_snapshot = snapshot_end.map_or(0, |end| end.0.saturating_add(1));
+        let required = Offset(response.high_watermark.max(after_snapshot));
+        let is_due = self.config.is_controller
+            && is_catching_up
+            && self.state.is_requirement_outdated(end, required);
+        if let Some(log) = self.log.id().filter(|_| is_due && !self.is_saving()) {
+            self.state
+                .require_end(cx, store, log, &self.membership, required);
+        }
+        is_due
     }
 
     fn has_blank_log(&self) -> bool {

@@ -141,6 +141,10 @@ bank! {
     VoteWithoutState: on 3 [Fencing, LeaderEpoch, Lost, InconsistentOffset, NodeInvariant]
         missed "it needs a second candidate in the epoch of a forgotten vote, or a restore while the only complete voter is down; scenarios cover both",
 
+    /// A voter that catches up takes a snapshot from the time when it was the only voter for the present, and leads alone.
+    LeadAloneBehindLeader: on quorum [Lost]
+        missed "the latest snapshot must be older than the voters that were added; the scenario quorum_once_alone covers it",
+
     /// A node that restarts no longer knows which metadata was committed, and truncates it for a controller that has lost its disk.
     ForgetCommittedMetadata: on 3 [Lost]
         missed "no fault destroys a majority of the voters; scenarios cover it",

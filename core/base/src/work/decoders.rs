@@ -121,6 +121,10 @@ fn is_usual_zstd_frame(data: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
+    use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
+
     use super::super::codec::{compress, decoder};
     use super::*;
 
@@ -133,7 +137,15 @@ mod tests {
 
     fn packed(codec: Compression, len: u32) -> Vec<u8> {
         let plain = Vec::from_iter((0..len).map(|n| (n / 7 % 251) as u8));
-        compress(codec, 3, &mut plain.as_slice(), usize::MAX).expect("no limit")
+        if codec != Compression::Lz4 {
+            return compress(codec, 3, &mut plain.as_slice(), usize::MAX).expect("no limit");
+        }
+        // Without the flush, the header has a content size, which Kafka's clients omit.
+        let info = FrameInfo::new().block_size(BlockSize::Max64KB);
+        let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+        encoder.write_all(&plain).expect("it writes to memory");
+        encoder.flush().expect("it writes to memory");
+        encoder.finish().expect("it writes to memory")
     }
 
     fn drain(reader: io::Result<impl Read>) -> Result<Vec<u8>, String> {

@@ -83,6 +83,33 @@ impl StateWriter {
         self.record.become_known();
     }
 
+    /// Whether a log that ends at `end` is known to lack committed records.
+    pub fn lacks_committed(&self, end: Offset) -> bool {
+        end < self.required_end
+    }
+
+    /// Whether a log that ends at `end` lacks offsets below `required`, and its next record would
+    /// satisfy the stored requirement. A busy leader thus causes one write, not one for each fetch.
+    pub fn is_requirement_outdated(&self, end: Offset, required: Offset) -> bool {
+        end.max(self.required_end) < required && self.required_end <= end.next()
+    }
+
+    /// Starts to store that a leader has committed the offsets below `end`.
+    pub fn require_end<L: MetadataLog>(
+        &mut self,
+        cx: &mut Cx,
+        store: &mut L,
+        log: LogId,
+        membership: &Membership,
+        end: Offset,
+    ) {
+        self.required_end = end;
+        self.is_file_restored |= self.is_lacking();
+        self.copy = CopyStatus::Due;
+        let write = self.save_vote_copy(cx, store, log, membership);
+        self.saving.extend(write);
+    }
+
     /// Takes the content of `trialog-vote` at startup. A corrupt copy counts as missing.
     pub fn load_copy<L: MetadataLog>(
         &mut self,
@@ -95,6 +122,7 @@ impl StateWriter {
         let copy = file.and_then(|bytes| VoteCopy::parse(&String::from_utf8_lossy(bytes)));
         if let Some(copy) = copy {
             self.min_log_end = copy.min_log_end;
+            self.required_end = copy.required_end;
             self.copy = CopyStatus::Due;
         }
         let origin = store.origin(log);
@@ -115,12 +143,12 @@ impl StateWriter {
         let may_be_restored = is_restored(origin, Some(copy))
             || (copy.created_ns.is_none() && origin.fingerprint != copy.fingerprint)
             || (config.is_broker && !origin.lists_incarnations);
-        if may_be_restored {
-            // The next start may no longer see those signs.
-            store.remove_file(cx, log, state_file::COPY_NAME);
-        } else {
+        if !may_be_restored {
             self.state = copy.state;
             self.record = VoteRecord::Copied;
+        } else if !copy.is_restored {
+            // The next start may no longer see those signs.
+            store.remove_file(cx, log, state_file::COPY_NAME);
         }
     }
 
@@ -207,6 +235,7 @@ impl StateWriter {
             created_ns: Some(origin.created_ns),
             is_restored: self.is_file_restored,
             min_log_end: self.min_log_end,
+            required_end: self.required_end,
         };
         Some(store.replace_file(cx, log, state_file::COPY_NAME, Bytes::from(copy.to_text())))
     }
