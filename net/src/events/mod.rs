@@ -227,7 +227,9 @@ impl EventLog {
                 self.cluster.is_ready = true;
                 info!(
                     event = "ready",
-                    partitions, "Ready: {partitions} partition logs are open."
+                    partitions,
+                    release = env!("CARGO_PKG_VERSION"),
+                    "Ready: {partitions} partition logs are open."
                 );
             }
             Event::Stopping => {
