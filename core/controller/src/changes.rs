@@ -197,7 +197,12 @@ impl Controller {
         leaving: &Leaving,
         rules: &Rules,
     ) -> Option<PartitionChangeRecord> {
-        next.end_reassignment();
+        // Without KIP-966, the last member stays in the ISR when it leaves. Kafka's target ISR is
+        // empty then, and completes no reassignment (`PartitionReassignmentReplicas`).
+        let is_leaving = |id: &i32| leaving.brokers.contains(id);
+        if next.isr.is_empty() || !next.isr.iter().all(is_leaving) {
+            next.end_reassignment();
+        }
         let incomplete = self.incomplete_target(rules, &next);
         let able = |id: i32| {
             !leaving.brokers.contains(&id) && self.can_lead(id, partition) && Some(id) != incomplete
