@@ -29,15 +29,19 @@ pub struct Registrations {
     unclean: BTreeSet<Uuid>,
     /// Incarnations that requested one with it. If a directory fails before the commit, the broker
     /// repeats the request without it, but the first record may be the one that commits.
-    claimed: BTreeSet<Uuid>,
+    claimed: BTreeMap<Uuid, i64>,
+    /// The broker epochs that a delayed request has given to an incarnation that had ended, with a
+    /// previous epoch that had been replaced. Kafka's `ClusterControlManager.registerBroker` accepts
+    /// that too while the broker has no session, and takes it for an unclean shutdown.
+    outdated: BTreeSet<i64>,
     /// Incarnations that have appeared in the metadata.
     registered: BTreeSet<Uuid>,
     /// The running incarnation of each broker, once it has sent a request for its registration.
     requesting: BTreeMap<i32, Uuid>,
     /// The incarnations that ended before they appeared in the metadata.
     abandoned: BTreeSet<Uuid>,
-    /// The incarnation of each broker in the previous image.
-    brokers: BTreeMap<i32, Uuid>,
+    /// The incarnation and the epoch of each broker in the previous image.
+    brokers: BTreeMap<i32, (Uuid, i64)>,
     returned: ReturnedReplicas,
     unsynced: UnsyncedTails,
 }
@@ -77,7 +81,7 @@ impl Check for Registrations {
                 self.unclean.insert(request.incarnation_id);
             } else {
                 self.unclean.remove(&request.incarnation_id);
-                self.claimed.insert(request.incarnation_id);
+                (self.claimed).insert(request.incarnation_id, request.previous_broker_epoch);
             }
         }
     }
@@ -99,10 +103,18 @@ impl Check for Registrations {
 
     fn on_metadata(&mut self, image: &Image, machines: &[Machine], model: &mut Model) {
         let brokers = image.brokers.iter();
-        let brokers = brokers.map(|(id, broker)| (*id, broker.incarnation_id));
+        let brokers =
+            brokers.map(|(id, broker)| (*id, (broker.incarnation_id, broker.broker_epoch)));
         let known = std::mem::replace(&mut self.brokers, brokers.collect());
         let has_elr = (image.features).contains_key(features::ELIGIBLE_LEADER_REPLICAS_VERSION);
         for (id, broker) in &image.brokers {
+            if let Some(&(_, epoch)) = known.get(id)
+                && epoch < broker.broker_epoch
+                && (self.claimed.get(&broker.incarnation_id)).is_some_and(|claim| *claim < epoch)
+                && self.requesting.get(id) != Some(&broker.incarnation_id)
+            {
+                self.outdated.insert(broker.broker_epoch);
+            }
             if !self.registered.insert(broker.incarnation_id) {
                 continue;
             }
@@ -118,11 +130,13 @@ impl Check for Registrations {
             let is_intact = machine.is_some_and(|machine| !machine.disk.was_faulty());
             if is_intact
                 && has_elr
-                && let Some(previous) = known.get(id)
+                && let Some((previous, previous_epoch)) = known.get(id)
             {
                 if may_seem_lost {
                     model.exempt(Exemption::ReturnedReplica);
-                } else if self.abandoned.contains(previous) && self.unclean.contains(previous) {
+                } else if self.outdated.contains(previous_epoch)
+                    || (self.abandoned.contains(previous) && self.unclean.contains(previous))
+                {
                     // The previous incarnation was eligible nowhere, and never learned its epoch.
                     // Kafka's `BrokerServer.shutdown` then stores -1 for the next one too.
                     model.exempt(Exemption::AbandonedRegistration);
@@ -134,7 +148,7 @@ impl Check for Registrations {
                 }
             }
             let mut partitions = image.topics.partitions_after(None);
-            if !self.claimed.contains(&broker.incarnation_id)
+            if !self.claimed.contains_key(&broker.incarnation_id)
                 && partitions.any(|(.., partition)| partition.elr.contains(id))
             {
                 let message =

@@ -127,7 +127,7 @@ exemptions! {
         skips "That the broker keeps its previous broker epoch. It cannot tell the deleted log from a lost one.",
         evidence "A rule of Trialog";
     AbandonedRegistration = "abandoned-registration",
-        when "A broker requests a registration without a previous epoch, as at its first start, and stops before the commit",
+        when "A registration is committed after its broker has stopped. The request has no previous epoch, as at a first start, or one that was replaced while it was delayed.",
         skips "That its next incarnation has a previous epoch. It is eligible for no partition.",
         evidence "A rule of Trialog";
     UnknownOutcome = "unknown-outcome",
