@@ -128,6 +128,19 @@ fn a_new_voter_completes_its_survey() {
     assert_eq!(Home::new().json(0, "quorum --seed 7700002").len(), 1);
 }
 
+/// A rotated fetch meets a partition in a failed log directory before its first one with records.
+#[test]
+fn a_failed_partition_leaves_the_first_batch_to_the_next() {
+    assert_eq!(Home::new().json(0, "run --seed 209 --strict").len(), 1);
+}
+
+/// Without an ELR, the only member of the ISR is an added replica, and restarts.
+#[test]
+fn a_leaving_replica_completes_no_reassignment() {
+    let reports = Home::new().json(0, "run --seed 199 --nodes 3 --strict");
+    assert_eq!(reports.len(), 1);
+}
+
 /// In these seeds a removed voter has uncommitted records that no voter has.
 #[test]
 fn a_removed_voter_does_not_block_a_survey() {

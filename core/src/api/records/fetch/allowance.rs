@@ -17,6 +17,7 @@ use trialog_base::io::Cx;
 use trialog_base::mutate;
 use trialog_log::Read;
 use trialog_partition::LocalLogs;
+use trialog_wire::ErrorCode;
 use trialog_wire::ids::LogId;
 
 use super::reader::Reader;
@@ -151,7 +152,9 @@ impl<'a> Allowance<'a> {
             is_shortened &= signed(unread_bytes) > allowed.max_bytes;
         }
         self.used_bytes += slot.memory_bytes();
-        slot.is_shortened = is_shortened && !slot.awaits_remote(logs);
+        // A partition whose disk read has failed at once leaves its claim to the next.
+        let has_failed = slot.result.error != ErrorCode::NONE;
+        slot.is_shortened = is_shortened && !has_failed && !slot.awaits_remote(logs);
     }
 
     fn read_beyond_grant(

@@ -7,6 +7,7 @@ use trialog_base::rng::keyed;
 use trialog_base::trigger::Trigger;
 use trialog_partition::LocalLogs;
 use trialog_partition::selector::{Location, preferred_read_replica};
+use trialog_wire::ErrorCode;
 use trialog_wire::ids::{ConnId, LogId};
 
 use super::Fetches;
@@ -316,8 +317,13 @@ impl Reading<'_> {
             }
             mutate!(cx.mutants, Mutant::RotatePastFirstPartition => return None);
             let bytes = self.read_slot(cx, logs, fetch, index, Portion::OneBatch);
-            if bytes > 0 || fetch.slots[index].is_shortened {
+            let slot = &mut fetch.slots[index];
+            if bytes > 0 || slot.is_shortened {
                 return Some(index);
+            }
+            if slot.result.error != ErrorCode::NONE {
+                // A second read, without memory for the disk, would succeed without a batch.
+                slot.log = None;
             }
         }
         None
