@@ -1,4 +1,7 @@
-"""failover_load.py BOOTSTRAP PARTITIONS RATE: librdkafka's load for tests/chores/bench-failover, which describes the output."""
+"""librdkafka's load for tests/chores/bench-failover, which describes the output.
+
+Usage: failover_load.py BOOTSTRAP PARTITIONS RATE
+"""
 
 import itertools
 import os
@@ -23,11 +26,17 @@ def report(operation, error, record):
         os._exit(1)
     if record.key() == NAME:
         number, sent_ms = record.value().decode().split()
-        os.write(1, f"{operation} {sent_ms} {now_ms()} {record.topic()} {number} {record.offset()}\n".encode())
+        os.write(
+            1,
+            f"{operation} {sent_ms} {now_ms()} "
+            f"{record.topic()} {number} {record.offset()}\n".encode(),
+        )
 
 
 def consume():
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": NAME.decode(), "auto.offset.reset": "earliest"})
+    consumer = Consumer(
+        {"bootstrap.servers": bootstrap, "group.id": NAME.decode(), "auto.offset.reset": "earliest"}
+    )
     consumer.subscribe(["wide", "single"])
     while True:
         record = consumer.poll()
@@ -35,12 +44,19 @@ def consume():
 
 
 def send(topic, partition, number):
-    producer.produce(topic, f"{number} {now_ms()}", NAME, partition, on_delivery=lambda error, record: report("produce", error, record))
+    producer.produce(
+        topic,
+        f"{number} {now_ms()}",
+        NAME,
+        partition,
+        on_delivery=lambda error, record: report("produce", error, record),
+    )
 
 
 threading.Thread(target=consume).start()
 producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True})
-# Each record is a request, of which an idempotent producer has five in flight. A high rate measures its backlog.
+# Each record is a request, of which an idempotent producer has five in flight. A high rate measures
+# its backlog.
 for number in itertools.count(1):
     if select.select([sys.stdin], [], [], 1 / rate)[0]:
         break

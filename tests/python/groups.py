@@ -25,10 +25,15 @@ def produce(bootstrap, numbers):
 
 def member(bootstrap):
     consumer = KafkaConsumer(
-        "t", bootstrap_servers=bootstrap, group_id="g", auto_offset_reset="earliest", enable_auto_commit=False
+        "t",
+        bootstrap_servers=bootstrap,
+        group_id="g",
+        auto_offset_reset="earliest",
+        enable_auto_commit=False,
     )
-    # kafka-python 3.0 drops its assignment if new metadata makes it rejoin and poll() times out during that join:
-    # need_rejoin() is false by the next poll. So it gets the metadata before it joins.
+    # kafka-python 3.0 drops its assignment if new metadata makes it rejoin and poll() times out
+    # during that join: need_rejoin() is false by the next poll. So it gets the metadata before it
+    # joins.
     deadline = time.monotonic() + TIMEOUT_S
     while len(consumer.partitions_for_topic("t")) < PARTITIONS:
         assert time.monotonic() < deadline, "timed out waiting for the metadata of t"
@@ -40,7 +45,7 @@ def commit(consumer):
     """False if a rebalance rejected the commit: the consumer must poll and retry."""
     try:
         consumer.commit()
-    except (CommitFailedError, RebalanceInProgressError):
+    except CommitFailedError, RebalanceInProgressError:
         return False
     return True
 
@@ -54,9 +59,15 @@ def read(members, wanted):
             for polled in threads.map(lambda consumer: consumer.poll(timeout_ms=1000), members):
                 seen.extend(int(record.value) for records in polled.values() for record in records)
             shares = [len(consumer.assignment()) for consumer in members]
-            if set(shares) == {PARTITIONS // len(members)} and all(map(commit, members)) and len(seen) >= wanted:
+            if (
+                set(shares) == {PARTITIONS // len(members)}
+                and all(map(commit, members))
+                and len(seen) >= wanted
+            ):
                 return sorted(seen)
-            assert time.monotonic() < deadline, f"read {len(seen)} of {wanted} records with shares {shares}"
+            assert time.monotonic() < deadline, (
+                f"read {len(seen)} of {wanted} records with shares {shares}"
+            )
 
 
 def main():

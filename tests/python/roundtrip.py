@@ -1,4 +1,5 @@
-"""kafka-python without a group: creates topics, produces with acks=all in the codecs that need no further package, reads all back.
+"""kafka-python without a group: creates topics, produces with acks=all in the codecs that need no
+further package, reads all back.
 
 Usage: roundtrip.py BOOTSTRAP COUNT. Ends with an exception on the first difference.
 """
@@ -18,7 +19,13 @@ def value(n):
 def produce(bootstrap, topic, count, **settings):
     producer = KafkaProducer(bootstrap_servers=bootstrap, acks="all", linger_ms=5, **settings)
     futures = [
-        producer.send(topic, key=b"%d" % n, value=value(n), partition=n % PARTITIONS, headers=[("n", b"%d" % n)])
+        producer.send(
+            topic,
+            key=b"%d" % n,
+            value=value(n),
+            partition=n % PARTITIONS,
+            headers=[("n", b"%d" % n)],
+        )
         for n in range(count)
     ]
     producer.flush(60)
@@ -28,7 +35,12 @@ def produce(bootstrap, topic, count, **settings):
 
 
 def consume(bootstrap, topic, count):
-    consumer = KafkaConsumer(bootstrap_servers=bootstrap, group_id=None, enable_auto_commit=False, consumer_timeout_ms=20000)
+    consumer = KafkaConsumer(
+        bootstrap_servers=bootstrap,
+        group_id=None,
+        enable_auto_commit=False,
+        consumer_timeout_ms=20000,
+    )
     partitions = [TopicPartition(topic, p) for p in range(PARTITIONS)]
     consumer.assign(partitions)
     consumer.seek_to_beginning(*partitions)
@@ -36,11 +48,15 @@ def consume(bootstrap, topic, count):
     for record in consumer:
         n = record.offset * PARTITIONS + record.partition
         assert n not in seen, "a record came twice"
-        assert record.key == b"%d" % n and record.value == value(n) and list(record.headers) == [("n", b"%d" % n)], record
+        assert (
+            record.key == b"%d" % n
+            and record.value == value(n)
+            and list(record.headers) == [("n", b"%d" % n)]
+        ), record
         seen[n] = True
         if len(seen) == count:
             break
-    assert len(seen) == count, "only %d of %d records came" % (len(seen), count)
+    assert len(seen) == count, f"only {len(seen)} of {count} records came"
     ends = consumer.end_offsets(partitions)
     assert sum(ends.values()) == count, ends
     assert set(consumer.beginning_offsets(partitions).values()) == {0}
@@ -56,7 +72,9 @@ def main():
         "none": dict(compression_type=None),
     }
     admin = KafkaAdminClient(bootstrap_servers=bootstrap)
-    admin.create_topics([NewTopic(name=name, num_partitions=PARTITIONS, replication_factor=1) for name in cases])
+    admin.create_topics(
+        [NewTopic(name=name, num_partitions=PARTITIONS, replication_factor=1) for name in cases]
+    )
     for name, settings in cases.items():
         produce(bootstrap, name, count, **settings)
         consume(bootstrap, name, count)

@@ -1,4 +1,6 @@
-"""Prints what librdkafka reports to an application when the broker is at its limits: one id of each kind.
+"""Prints what librdkafka reports to an application when the broker is at its limits.
+
+The limits allow one id of each kind.
 
 Usage: state_limits.py BOOTSTRAP. The topic t has one partition.
 """
@@ -31,7 +33,9 @@ def report(what, error):
 
 def commit(group):
     consumer = Consumer({**COMMON, "group.id": group})
-    error = attempt(lambda: consumer.commit(offsets=[TopicPartition("t", 0, 0)], asynchronous=False))
+    error = attempt(
+        lambda: consumer.commit(offsets=[TopicPartition("t", 0, 0)], asynchronous=False)
+    )
     consumer.close()
     return error
 

@@ -1,6 +1,7 @@
 """kafka-python's transactional producer: commits, aborts, commits offsets and is fenced.
 
-Usage: transactions.py BOOTSTRAP, with an empty topic "t". Ends with an exception on the first difference.
+Usage: transactions.py BOOTSTRAP, with an empty topic "t".
+Ends with an exception on the first difference.
 """
 
 import sys
@@ -42,7 +43,12 @@ else:
 write(successor, b"last", 4)
 successor.commit_transaction()
 
-consumer = KafkaConsumer(bootstrap_servers=BOOTSTRAP, group_id="group", enable_auto_commit=False, isolation_level="read_committed")
+consumer = KafkaConsumer(
+    bootstrap_servers=BOOTSTRAP,
+    group_id="group",
+    enable_auto_commit=False,
+    isolation_level="read_committed",
+)
 consumer.assign([PARTITION])
 consumer.seek(PARTITION, 0)
 values = [next(consumer).value for _ in range(2)]

@@ -1,4 +1,5 @@
 """Mistake: acks=1, for a lower latency."""
+
 import itertools
 
 from common import FIXED, producer, stopping

@@ -1,4 +1,8 @@
-"""The parts that the Python examples share. Each has one mistake, unless it is started with --fixed."""
+"""The parts that the Python examples share.
+
+Each has one mistake, unless it is started with --fixed.
+"""
+
 import os
 import signal
 import sys
@@ -13,7 +17,11 @@ signal.signal(signal.SIGTERM, lambda *_: stopping.set())
 
 
 def settings(client_id):
-    return {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], "client.id": client_id, "log_level": 2}
+    return {
+        "bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"],
+        "client.id": client_id,
+        "log_level": 2,
+    }
 
 
 def producer(client_id, overrides):
@@ -22,7 +30,8 @@ def producer(client_id, overrides):
 
 def consumer(group, overrides=None):
     defaults = {"group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
-    # If librdkafka loses its connection during the Metadata request before its first join, it waits for this refresh, by default 5 minutes.
+    # If librdkafka loses its connection during the Metadata request before its first join, it waits
+    # for this refresh, by default 5 minutes.
     defaults["topic.metadata.refresh.interval.ms"] = 10_000
     client = Consumer(settings(group) | defaults | (overrides or {}))
     client.subscribe(["orders"])

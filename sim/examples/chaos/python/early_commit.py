@@ -1,9 +1,9 @@
 """Mistake: it commits a record before it has processed it."""
+
 from contextlib import suppress
 
-from confluent_kafka import KafkaException
-
 from common import FIXED, consumer, polled, process
+from confluent_kafka import KafkaException
 
 orders = consumer("billing")
 for record in polled(orders):

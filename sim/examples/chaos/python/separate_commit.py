@@ -1,14 +1,18 @@
-"""Mistake: the output is in a transaction, but the offsets are committed after it. Any error ends the process, for a supervisor to restart."""
+"""Mistake: the output is in a transaction, but the offsets are committed after it.
+
+Any error ends the process, for a supervisor to restart.
+"""
+
 import faulthandler
 import os
 import sys
 
+from common import FIXED, INSTANCE, consumer, polled, producer
 from confluent_kafka import TopicPartition
 
-from common import FIXED, INSTANCE, consumer, polled, producer
-
-# If its coordinator leaves the metadata during a call, librdkafka may neither finish that call nor close the producer.
-# send_offsets_to_transaction even ignores its timeout (librdkafka #5456), so a watchdog ends the process.
+# If its coordinator leaves the metadata during a call, librdkafka may neither finish that call nor
+# close the producer. send_offsets_to_transaction even ignores its timeout (librdkafka #5456), so a
+# watchdog ends the process.
 TIMEOUT_S = 20
 
 
