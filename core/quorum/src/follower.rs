@@ -423,7 +423,7 @@ impl Quorum {
         let Some(partition) = self.accept_response(cx, store, response) else {
             return;
         };
-        if self.stores_required_end(cx, store, &partition) {
+        if self.stores_required_epoch(cx, store, &partition) {
             return;
         }
         if partition.diverging_epoch.epoch >= 0 {

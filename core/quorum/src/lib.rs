@@ -82,7 +82,7 @@ pub use instrumentation::{Mark, Mutant};
 pub use log_end::LogEnd;
 pub use outage::Outage;
 pub use records::{Batch, Content, Control};
-pub use serving::FetchOutcome;
+pub use serving::{FetchOutcome, FetchState};
 pub use state_file::QuorumState;
 pub use store::{DirectoryOrigin, MetadataLog};
 pub use voters::{Address, Endpoints, ReplicaKey, Voter, VoterSet};

@@ -61,7 +61,7 @@ impl Quorum {
         self.membership.restore(&self.config, id, &reader.head);
         let (_, end) = store.bounds(log);
         // A voter that was catching up has fetched that snapshot.
-        if is_readable && (!self.is_alone() || self.state.lacks_committed(id.end)) {
+        if is_readable && (!self.is_alone() || self.state.may_lack_committed(id.epoch)) {
             self.reset_to_snapshot(cx, store, log, id);
             return Ok(());
         }

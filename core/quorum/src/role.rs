@@ -57,12 +57,14 @@ impl Role {
         matches!(self, Role::Leader(leading) if leading.first < log.high_watermark())
     }
 
-    /// The end of the records that fetches get. None of an epoch leaves before its first is synced, so a leader that loses `quorum-state`
-    /// still finds in its log every epoch of which another node has a record.
-    pub fn served_end(&self, log: &LocalLog) -> Offset {
+    /// The end of the records that fetches get; `None` until the first record of the epoch is synced.
+    ///
+    /// A leader that loses `quorum-state` then still finds in its log every epoch of which another
+    /// node has a record. And a voter that catches up never waits for an epoch without a record.
+    pub fn served_end(&self, log: &LocalLog) -> Option<Offset> {
         match self {
-            Role::Leader(leading) if log.synced() <= leading.first => leading.first.min(log.end()),
-            _ => log.end(),
+            Role::Leader(leading) if log.synced() <= leading.first => None,
+            _ => Some(log.end()),
         }
     }
 

@@ -34,6 +34,15 @@ pub enum FetchOutcome {
     Reading(ReadId, Box<PartitionData>),
 }
 
+/// What a delayed fetch has seen. It runs again when this changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FetchState {
+    epoch: LeaderEpoch,
+    is_leading: bool,
+    served_end: Option<Offset>,
+    high_watermark: Offset,
+}
+
 impl Quorum {
     /// Handles a replica's Fetch.
     pub fn on_fetch<L: MetadataLog>(
@@ -77,6 +86,15 @@ impl Quorum {
         let from = Offset(requested.fetch_offset);
         let (start, _) = store.bounds(log);
         response.log_start_offset = start.0;
+        let replica_id = match request.replica_state.replica_id {
+            -1 => request.replica_id,
+            id => id,
+        };
+        let replica = ReplicaKey::new(replica_id, requested.replica_directory_id);
+        let Some(served_end) = self.role.served_end(&self.log) else {
+            self.note_request(cx, replica);
+            return FetchOutcome::Empty(Box::new(response));
+        };
         let last = LeaderEpoch(requested.last_fetched_epoch);
         let oldest = self.snapshots.oldest_from(start);
         // Only the snapshot that ends at the log start has the epoch of the record before it.
@@ -105,7 +123,7 @@ impl Quorum {
                 Subject::records(TOPIC, 0, end..from),
                 "has a diverging follower truncate",
                 "its own log ends that epoch earlier",
-                follower = request.replica_state.replica_id.max(request.replica_id),
+                follower = replica_id,
                 last_fetched_epoch = last,
                 epoch,
                 epoch_end = end
@@ -117,24 +135,14 @@ impl Quorum {
             };
             return FetchOutcome::Ready(Box::new(response));
         }
-        let replica = match request.replica_state.replica_id {
-            -1 => request.replica_id,
-            id => id,
-        };
-        self.note_progress(
-            cx,
-            store,
-            ReplicaKey::new(replica, requested.replica_directory_id),
-            from,
-            last,
-        );
+        self.note_progress(cx, store, replica, from, last);
         let committed = self.reported_high_watermark();
         response.high_watermark = committed;
         response.last_stable_offset = committed;
         let read = Read {
             from,
             max_bytes: u32::try_from(requested.partition_max_bytes).unwrap_or(0),
-            below: self.role.served_end(&self.log),
+            below: served_end,
             at_least_one: true,
             skips_empty: false,
             component: Component::Api,
@@ -218,16 +226,15 @@ impl Quorum {
         }
     }
 
-    /// The state whose change can complete a delayed fetch: the epoch, leadership, the served log end and the high watermark.
+    /// The state whose change can complete a delayed fetch.
     #[must_use]
-    pub fn fetch_state(&self) -> (LeaderEpoch, bool, Offset, Offset) {
-        let leads = self.is_leading();
-        (
-            self.state.epoch(),
-            leads,
-            self.role.served_end(&self.log),
-            self.log.high_watermark(),
-        )
+    pub fn fetch_state(&self) -> FetchState {
+        FetchState {
+            epoch: self.state.epoch(),
+            is_leading: self.is_leading(),
+            served_end: self.role.served_end(&self.log),
+            high_watermark: self.log.high_watermark(),
+        }
     }
 
     /// The DescribeQuorum response. A node that does not lead only names the leader.

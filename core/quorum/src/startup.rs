@@ -17,7 +17,7 @@ use super::{
 };
 use crate::instrumentation::Mutant;
 
-const ONCE_ALONE: &str = "This node's metadata log names it as the only voter, but lacks records that were committed later. The node waits for the active controller. If no other controller is left, recover the quorum from the node with the longest metadata log: see `trialog recover --help`.";
+const ONCE_ALONE: &str = "This node's metadata log names it as the only voter, but ends before the records of a later active controller. The node waits for the active controller. If no other controller is left, recover the quorum from the node with the longest metadata log: see `trialog recover --help`.";
 
 /// The bytes of one read in the search for voter sets, which decodes control batches only.
 const SCAN_BYTES: u32 = 512 << 10;

@@ -112,8 +112,8 @@ pub(super) struct VoteCopy {
     pub is_restored: bool,
     /// This voter elects no shorter log.
     pub min_log_end: Option<LogEnd>,
-    /// This voter does not lead alone with a log that ends earlier.
-    pub required_end: Offset,
+    /// This voter does not lead alone with a log that ends in an earlier epoch.
+    pub required_epoch: Option<LeaderEpoch>,
 }
 
 /// The text of a [`COPY_NAME`] with which its voter votes only for logs that reach `end`; `None` if
@@ -134,8 +134,9 @@ impl VoteCopy {
         });
         let created = self.created_ns.map(|ns| format!("\"createdNs\":{ns},"));
         let (created, restored) = (created.unwrap_or_default(), self.is_restored);
-        let required = Some(self.required_end).filter(|end| *end > Offset(0));
-        let required = required.map_or(String::new(), |end| format!("\"requiredEnd\":{end},"));
+        let required = self.required_epoch;
+        let required =
+            required.map_or(String::new(), |epoch| format!("\"requiredEpoch\":{epoch},"));
         format!(
             "{state}\n{{\"version\":0,\"fingerprint\":{fingerprint},{created}{required}\"restored\":{restored},\"minLogEpoch\":{epoch},\"minLogEnd\":{offset}}}\n"
         )
@@ -147,13 +148,14 @@ impl VoteCopy {
         let find = |name: &str| Some(fields.iter().find(|(key, _)| *key == name)?.1);
         let epoch = LeaderEpoch(find("minLogEpoch")?.parse().ok()?);
         let offset = Offset(find("minLogEnd")?.parse().ok()?);
+        let required = find("requiredEpoch").map(str::parse);
         (find("version")? == "0").then_some(VoteCopy {
             state: QuorumState::parse(text).ok()?,
             fingerprint: find("fingerprint")?.parse().ok()?,
             created_ns: find("createdNs").and_then(|ns| ns.parse().ok()),
             is_restored: find("restored") == Some("true"),
             min_log_end: (offset >= Offset(0)).then_some(LogEnd { epoch, offset }),
-            required_end: Offset(find("requiredEnd").map_or(Ok(0), str::parse).ok()?),
+            required_epoch: required.transpose().ok()?.map(LeaderEpoch),
         })
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use trialog_base::io::Cx;
 use trialog_base::peer::PeerRequest;
 use trialog_log::ReadId;
-use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Offset, Uuid};
+use trialog_wire::ids::{LeaderEpoch, LogId, NodeId, Uuid};
 
 use super::membership::Membership;
 use super::{LogEnd, MetadataLog, QuorumState, ReplicaKey, SentRequest, state_file};
@@ -44,9 +44,9 @@ pub(super) struct StateWriter {
     /// The result of the survey: this node elects no shorter log, not even its own. The copy keeps
     /// it across restarts, so it can hold with any `record`.
     min_log_end: Option<LogEnd>,
-    /// A leader has committed the offsets below this one, which this node lacked when it began to
-    /// catch up. The copy keeps it across restarts.
-    required_end: Offset,
+    /// The epoch of the last leader with which this node has begun to catch up. The copy keeps it
+    /// across restarts.
+    required_epoch: Option<LeaderEpoch>,
     /// The `quorum-state` on disk is missing or from a backup. The copy says so until that file is
     /// replaced, because the next start must not trust the copy, and may no longer see the signs of a
     /// restore.
@@ -71,7 +71,7 @@ impl StateWriter {
             record: VoteRecord::Blank,
             copy: CopyStatus::Unneeded,
             min_log_end: None,
-            required_end: Offset(0),
+            required_epoch: None,
             is_file_restored: false,
             saving: Vec::new(),
             unsaved: false,

@@ -46,37 +46,45 @@ impl Quorum {
     /// The only voter needs no other vote, so nothing else would stop it. Suppose that A was the only
     /// voter, added B and C, and has lost its log. It catches up from a snapshot of the time when it
     /// was alone, and would then lead without all later records. So a voter that catches up first
-    /// stores its leader's high watermark, and does not stand alone before it has reached that.
+    /// stores its leader's epoch, and does not stand alone before it has a record of that epoch.
+    ///
+    /// That is enough. The first such record follows all that earlier leaders have committed. From
+    /// there on, the voters include the leader, unless that is removed; it then resigns as soon as
+    /// its removal is committed. The leader's high watermark would not do: a new leader reports none.
     pub(super) fn is_known_short(&self, cx: &mut Cx, end: LogEnd) -> bool {
-        let lacks_committed = self.is_alone() && self.state.lacks_committed(end.offset);
+        // The voters of a static quorum come from the configuration, and not from the log.
+        let is_alone_in_log = self.is_alone() && self.kraft_version() > 0;
+        let lacks_committed = is_alone_in_log && self.state.may_lack_committed(end.epoch);
         mutate!(cx.mutants, Mutant::LeadAloneBehindLeader => let lacks_committed = false);
         lacks_committed || self.state.is_below_survey(end)
     }
 
-    /// Stores how far this controller must catch up, if the leader's `response` shows that. True if
-    /// the response must be dropped: a crash may leave any prefix of it, so the write comes first.
-    pub(super) fn stores_required_end<L: MetadataLog>(
+    /// Stores the leader's epoch, if this controller is catching up with that leader. True if the
+    /// leader's `response` must be dropped: a crash may leave any prefix of it, so the write comes
+    /// first.
+    pub(super) fn stores_required_epoch<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
         response: &PartitionData,
     ) -> bool {
-        let snapshot_end = Some(Offset(response.snapshot_id.end_offset)).filter(|end| end.0 >= 0);
-        let end = snapshot_end.unwrap_or(self.log.end());
-        // The voters of a static quorum never change, but a snapshot may hide its upgrade.
-        let is_dynamic = self.kraft_version() > 0 || self.config.static_voters.is_empty();
-        let is_catching_up = snapshot_end.is_some()
-            || self.state.lacks_committed(end)
-            || (is_dynamic && self.is_surveying());
-        // A leader that reports no high watermark has at least one record after its snapshot.
-        let after_snapshot = snapshot_end.map_or(0, |end| end.0.saturating_add(1));
-        let required = Offset(response.high_watermark.max(after_snapshot));
+        let has_snapshot = response.snapshot_id.end_offset >= 0;
+        let changes_log = has_snapshot
+            || response.diverging_epoch.epoch >= 0
+            || (response.records.as_ref()).is_some_and(|records| !records.is_empty());
+        // Also in a static quorum, because the response may upgrade it.
+        let is_catching_up = has_snapshot
+            || self.is_surveying()
+            || self
+                .state
+                .may_lack_committed(self.last_written_epoch(store));
         let is_due = self.config.is_controller
+            && changes_log
             && is_catching_up
-            && self.state.is_requirement_outdated(end, required);
+            && !self.state.requires_current_epoch();
         if let Some(log) = self.log.id().filter(|_| is_due && !self.is_saving()) {
             self.state
-                .require_end(cx, store, log, &self.membership, required);
+                .require_current_epoch(cx, store, log, &self.membership);
         }
         is_due
     }

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_log::{LogEvent, ReadId};
-use trialog_quorum::{FetchOutcome, Quorum, ReplicaKey};
+use trialog_quorum::{FetchOutcome, FetchState, Quorum, ReplicaKey};
 use trialog_sim_base::message;
-use trialog_wire::ids::{ConnId, LeaderEpoch, NodeId, Offset, Uuid};
+use trialog_wire::ids::{ConnId, LeaderEpoch, NodeId, Uuid};
 use trialog_wire::wire::{
     ApiKey, ApiVersionsResponse, ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest,
     FetchSnapshotResponse, Message, Parts, Reader, RequestHeader, UpdateRaftVoterRequest,
@@ -50,7 +50,7 @@ enum Stage {
     /// The sync of `quorum-state`.
     Unsaved(Response),
     /// Its deadline, or a change of [`Quorum::fetch_state`].
-    Delayed(FetchRequest, Instant, (LeaderEpoch, bool, Offset, Offset)),
+    Delayed(FetchRequest, Instant, FetchState),
     Reading(ReadId, FetchResponse),
     ReadingSnapshot(ReadId, FetchSnapshotRequest),
     /// Ready, except that its records may still be corrupted.

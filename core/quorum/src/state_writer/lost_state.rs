@@ -83,27 +83,26 @@ impl StateWriter {
         self.record.become_known();
     }
 
-    /// Whether a log that ends at `end` is known to lack committed records.
-    pub fn lacks_committed(&self, end: Offset) -> bool {
-        end < self.required_end
+    /// Whether a log whose last record has `epoch` ends before the records of the leader with which
+    /// this node has begun to catch up.
+    pub fn may_lack_committed(&self, epoch: LeaderEpoch) -> bool {
+        self.required_epoch.is_some_and(|required| epoch < required)
     }
 
-    /// Whether a log that ends at `end` lacks offsets below `required`, and its next record would
-    /// satisfy the stored requirement. A busy leader thus causes one write, not one for each fetch.
-    pub fn is_requirement_outdated(&self, end: Offset, required: Offset) -> bool {
-        end.max(self.required_end) < required && self.required_end <= end.next()
+    /// Has this node begun to catch up with the leader of its epoch?
+    pub fn requires_current_epoch(&self) -> bool {
+        self.required_epoch >= Some(self.state.epoch)
     }
 
-    /// Starts to store that a leader has committed the offsets below `end`.
-    pub fn require_end<L: MetadataLog>(
+    /// Starts to store that this node catches up with the leader of its epoch.
+    pub fn require_current_epoch<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
         store: &mut L,
         log: LogId,
         membership: &Membership,
-        end: Offset,
     ) {
-        self.required_end = end;
+        self.required_epoch = Some(self.state.epoch);
         self.is_file_restored |= self.is_lacking();
         self.copy = CopyStatus::Due;
         let write = self.save_vote_copy(cx, store, log, membership);
@@ -122,7 +121,7 @@ impl StateWriter {
         let copy = file.and_then(|bytes| VoteCopy::parse(&String::from_utf8_lossy(bytes)));
         if let Some(copy) = copy {
             self.min_log_end = copy.min_log_end;
-            self.required_end = copy.required_end;
+            self.required_epoch = copy.required_epoch;
             self.copy = CopyStatus::Due;
         }
         let origin = store.origin(log);
@@ -147,8 +146,12 @@ impl StateWriter {
             self.state = copy.state;
             self.record = VoteRecord::Copied;
         } else if !copy.is_restored {
-            // The next start may no longer see those signs.
-            store.remove_file(cx, log, state_file::COPY_NAME);
+            // The next start may no longer see those signs. What the log must reach still holds.
+            if copy.required_epoch.is_some() || copy.min_log_end.is_some() {
+                self.is_file_restored = true;
+            } else {
+                store.remove_file(cx, log, state_file::COPY_NAME);
+            }
         }
     }
 
@@ -182,6 +185,13 @@ impl StateWriter {
                 crate::note(cx, message);
             }
             return;
+        }
+        if let Some(log) = log
+            .id()
+            .filter(|_| found.awaits_scan() && self.is_file_restored)
+        {
+            let write = self.save_vote_copy(cx, store, log, membership);
+            self.saving.extend(write);
         }
         if !found.awaits_scan() || scanned == ScannedLog::Empty {
             return;
@@ -235,7 +245,7 @@ impl StateWriter {
             created_ns: Some(origin.created_ns),
             is_restored: self.is_file_restored,
             min_log_end: self.min_log_end,
-            required_end: self.required_end,
+            required_epoch: self.required_epoch,
         };
         Some(store.replace_file(cx, log, state_file::COPY_NAME, Bytes::from(copy.to_text())))
     }

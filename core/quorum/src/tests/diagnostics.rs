@@ -44,6 +44,7 @@ fn a_follower_reports_a_commit_only_if_its_high_watermark_rises() {
             quorum.phase = Phase::Voting;
             quorum.epoch_check.on_report(NodeId(3), LeaderEpoch(1));
             quorum.follow(cx, store, LeaderEpoch(1), NodeId(2));
+            quorum.state.on_caught_up();
             cx.out.decisions.enable();
             quorum.on_fetch_response(cx, store, LeaderEpoch(1), Offset(0), Some(response));
             cx.out.decisions.take()

@@ -14,6 +14,7 @@ fn a_batch_fragment_at_the_end_of_a_fetch_is_dropped() {
         quorum.phase = Phase::Voting;
         quorum.epoch_check.on_report(NodeId(3), LeaderEpoch(1));
         quorum.follow(cx, store, LeaderEpoch(1), NodeId(2));
+        quorum.state.on_caught_up();
     });
     let log = bytes(LOG);
     let response = FetchResponse {

@@ -4,9 +4,8 @@ use bytes::Bytes;
 use trialog_base::io::Cx;
 use trialog_base::time::Instant;
 use trialog_log::ReadId;
-use trialog_quorum::{FetchOutcome, Quorum};
+use trialog_quorum::{FetchOutcome, FetchState, Quorum};
 use trialog_wire::fetch_response::{FetchableTopicResponse, NodeEndpoint, PartitionData};
-use trialog_wire::ids::{LeaderEpoch, Offset};
 use trialog_wire::{
     ErrorCode, FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse,
     fetch_snapshot_response,
@@ -25,7 +24,7 @@ const QUORUM_FIELDS_SINCE: i16 = 12;
 pub struct MetadataFetches {
     cluster_id: ClusterIdCheck,
     /// The state of the quorum when [`Key::MetadataLog`] last fired.
-    seen: Option<(LeaderEpoch, bool, Offset, Offset)>,
+    seen: Option<FetchState>,
 }
 
 #[derive(Clone, Debug)]
