@@ -430,8 +430,11 @@ impl Transactions {
                 ctx.config
                     .transaction_abort_timed_out_transaction_cleanup_interval_ms(),
             ),
+            // The greatest plausible age. The time for expiry may lag only for a moment, and the
+            // deadline checks it again.
             _ => (
-                ctx.expiry.written_age_ms(current.update_ms),
+                (ctx.now.wall.0.saturating_sub(current.update_ms))
+                    .max(ctx.expiry.written_age_ms(current.update_ms)),
                 ctx.config.transactional_id_expiration_ms(),
                 ctx.config
                     .transaction_remove_expired_transaction_cleanup_interval_ms(),

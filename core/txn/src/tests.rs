@@ -3,7 +3,7 @@
 use trialog_base::io::Effects;
 use trialog_base::mutant::Mutants;
 use trialog_base::rng::Rng;
-use trialog_base::time::{Now, WallMs};
+use trialog_base::time::{ExpiryTime, Now, WallMs};
 use trialog_wire::ids::RequestId;
 
 use super::*;
@@ -314,6 +314,20 @@ fn an_idle_id_expires() {
     assert_eq!(bench.state(), None);
     let unknown = failed(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
     assert_eq!(bench.add(producer), unknown);
+}
+
+#[test]
+fn a_load_without_a_trusted_clock_delays_an_expiry_by_one_check() {
+    let mut bench = Bench::new(2, 0);
+    bench.init(None);
+    bench.wait(7 * 24 * 3_600_000 - 1);
+    bench.machine = bench.replayed();
+    bench.ctx(|machine, ctx| {
+        ctx.expiry = ExpiryTime::UNKNOWN;
+        machine.resume(ctx);
+    });
+    bench.wait(3_600_001);
+    assert_eq!(bench.state(), None);
 }
 
 #[test]
