@@ -40,6 +40,8 @@ pub(super) struct Context<'a> {
 pub(super) struct Append {
     machine: MachineId,
     at: u64,
+    /// How far the node's time for expiry is behind the time that it writes.
+    expiry_lag_ms: i64,
 }
 
 impl Append {
@@ -55,9 +57,13 @@ impl Append {
         let state = topic.partitions.get(&partition)?;
         let machine = machine_of(state.leader.0)
             .filter(|_| state.leader_epoch == batch.header.leader_epoch)?;
-        let age_ms = machines[machine].times(now).0.wall.0 - batch.header.max_timestamp;
-        let at = now.checked_sub(nanos(age_ms))?;
-        Some(Append { machine, at })
+        let (times, expiry) = machines[machine].times(now);
+        let at = now.checked_sub(nanos(times.wall.0 - batch.header.max_timestamp))?;
+        Some(Append {
+            machine,
+            at,
+            expiry_lag_ms: expiry.age_ms(times.wall.0).saturating_neg(),
+        })
     }
 }
 
@@ -70,7 +76,7 @@ impl Context<'_> {
         interval_ms: i64,
         model: &Model,
     ) -> Option<Overdue> {
-        let Append { machine, at } = self.append?;
+        let Append { machine, at, .. } = self.append?;
         let record = Debtor::Node(machine)
             .owes_since(at.saturating_sub(nanos(late_ms)))
             .within(nanos(interval_ms))
@@ -150,7 +156,14 @@ impl TransactionalId {
             interval_ms,
         } = before.expiry(cx.config);
         let age_ms = now_ms - since_ms;
-        let overdue = cx.overdue(self.entries.last()?, age_ms - limit_ms, interval_ms, model)?;
+        // If two brokers' clocks disagree, ids are dated by the later one and expire by the earlier.
+        // Only the time since the last load then proves an age, and a rejected write causes a load.
+        let lag_ms = match before.status {
+            Status::Ongoing => 0,
+            _ => cx.append?.expiry_lag_ms.clamp(0, limit_ms),
+        };
+        let (previous, late_ms) = (self.entries.last()?, age_ms - limit_ms);
+        let overdue = cx.overdue(previous, late_ms, interval_ms + lag_ms, model)?;
         Some(format!(
             "only after {age_ms} ms, although it expired after {limit_ms} ms: {overdue}"
         ))
