@@ -265,8 +265,8 @@ fn log_dirs(target: &mut Target<'_>) -> Option<Probe> {
                 .collect()
         },
     );
-    // Another log directory may have failed.
-    Some(probe.or(&[ErrorCode::KAFKA_STORAGE_ERROR]))
+    // A log directory may have failed or stalled. `causes` checks that a fault has hit a disk.
+    Some(probe.or(&[ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::REQUEST_TIMED_OUT]))
 }
 
 fn unknown_log_dir(target: &mut Target<'_>) -> Option<Probe> {

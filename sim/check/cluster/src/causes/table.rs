@@ -314,7 +314,7 @@ const DELEGATED: &[Cause] = rows! {
         => "a probe checks the response to its invalid request", case::is_from_probe;
     &[DescribeLogDirs]; KAFKA_STORAGE_ERROR | REQUEST_TIMED_OUT
         => "a fault has hit a disk", case::has_disk_faults;
-    &[DescribeTopicPartitions, DescribeLogDirs, DescribeQuorum];
+    &[DescribeTopicPartitions, DescribeQuorum];
         UNKNOWN_TOPIC_OR_PARTITION | KAFKA_STORAGE_ERROR | REQUEST_TIMED_OUT
         => "a probe checks the description", case::is_from_probe;
     GROUPS; UNKNOWN_MEMBER_ID | MEMBER_ID_REQUIRED | ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS
