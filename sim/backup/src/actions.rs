@@ -106,7 +106,7 @@ impl World {
             Action::Expire => self.expire()?,
             Action::Clean => self.clean(),
             Action::DeleteRecords => self.delete_records(),
-            Action::Truncate => self.truncate(),
+            Action::Truncate => self.replace_records()?,
             Action::Recreate => {
                 if !self.source.has_ids {
                     self.kill();
@@ -234,6 +234,21 @@ impl World {
             .continued_points()
             .filter_map(|summary| covers_ms(summary, NAMES[0]));
         times.any(|ms| self.true_ms(ms) >= created_ms)
+    }
+
+    /// Truncates a partition. Half of the time, the backup has just copied the lost records, and
+    /// others take their offsets at once.
+    fn replace_records(&mut self) -> Checked {
+        let partition = self.any_partition();
+        if self.draws.one_in(2) {
+            self.truncate(partition);
+            return Ok(());
+        }
+        self.write_plain(&partition);
+        (0..3).try_for_each(|_| self.copy(None).map(drop))?;
+        self.truncate(partition.clone());
+        self.write_plain(&partition);
+        (0..3).try_for_each(|_| self.copy(None).map(drop))
     }
 
     /// Hides a topic from the mirror just after the pipeline has committed an output there.

@@ -303,7 +303,8 @@ impl World {
             self.write();
         }
         if self.suffers(Action::Truncate, 200) {
-            self.truncate();
+            let partition = self.any_partition();
+            self.truncate(partition);
         }
         self.time_ms += 1;
     }
@@ -459,9 +460,16 @@ impl World {
         }
     }
 
+    /// Appends a few batches outside transactions, which an unclean election can remove.
+    pub fn write_plain(&mut self, partition: &TopicPartition) {
+        if self.source.topic(partition).1 != State::Offline {
+            (0..self.draws.between(1, 4)).for_each(|_| self.append(partition, None, false));
+        }
+    }
+
     /// Another leader takes over. After an unclean election, it lacks the last plain batches.
-    pub fn truncate(&mut self) {
-        let (partition, time_ms) = (self.any_partition(), self.time_ms);
+    pub fn truncate(&mut self, partition: TopicPartition) {
+        let time_ms = self.time_ms;
         let is_unclean = !self.source.topic(&partition).0.is_compacted();
         let mut log = self.source.log(&partition).clone();
         let start = log.start;
@@ -542,7 +550,7 @@ impl World {
         }
     }
 
-    fn any_partition(&mut self) -> TopicPartition {
+    pub fn any_partition(&mut self) -> TopicPartition {
         self.draws
             .choose(self.source.logs.keys())
             .expect("there are topics")

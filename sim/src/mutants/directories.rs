@@ -24,8 +24,7 @@ bank! {
     TrustNameOfMovedLog: on 1 [Boundary, Unsynced],
 
     /// A move keeps the records that it copied before a truncation.
-    MoveTruncatedRecords: on storage [Boundary, Unsynced, Damaged],
-
+    MoveTruncatedRecords: on storage [Altered, Boundary, Unsynced, Damaged],
 
     /// The cleaner replaces segments that a move has already copied.
     CleanDuringMove: on 1 [Unsynced],

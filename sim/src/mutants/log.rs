@@ -100,7 +100,7 @@ bank! {
 
     /// A second rebuild of an index writes its files while the first still does. One of them finds
     /// that the temporary file exists, and the log directory fails.
-    WriteRebuiltIndexTwiceAtOnce: on 1 [NodeInvariant],
+    WriteRebuiltIndexTwiceAtOnce: on storage [NodeInvariant],
 
     /// Recovery without a snapshot forgets the producers of batches below the log start offset.
     ForgetProducersBelowStart: on storage [Duplicate, Order, Derived],
@@ -254,7 +254,7 @@ bank! {
     KeepArrivalAtReplay: on 1 [Lost],
 
     /// A move between log directories gives a segment the time that it had before its last batches, which shortens their retention.
-    DateMovedSegmentByListing: on 1 [Lost],
+    DateMovedSegmentByListing: on storage [Lost],
 
     /// A follower deletes by its own clock the records that its leader still serves.
     ExpireOnFollower: on 3 [Lost, Tiered],

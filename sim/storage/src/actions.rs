@@ -214,12 +214,18 @@ impl World {
     }
 
     pub fn append(&mut self, index: usize) -> Checked {
+        self.append_aged(index, 0)
+    }
+
+    /// Appends a batch whose timestamp is about `age_ms` old.
+    fn append_aged(&mut self, index: usize, age_ms: i64) -> Checked {
         let Some((id, _)) = self.serving(index).filter(|_| self.phase == Phase::Running) else {
             return Ok(());
         };
         let (partition, draws) = (&mut self.partitions[index], &mut self.process.draws);
         partition.epoch.0 += i32::from(draws.one_in(6));
-        let timestamp = self.process.now.wall.0 + 3 * self.appends as i64 + draws.around_zero(5);
+        let now = self.process.now.wall;
+        let timestamp = now.0 - age_ms + 3 * self.appends as i64 + draws.around_zero(5);
         let (append, content) =
             draw_batch(draws, partition, timestamp, self.setup.has_transactions);
         let (mut header, body) = (append.batch.header, append.batch.body.clone());
@@ -241,6 +247,8 @@ impl World {
                     header,
                     body,
                     content,
+                    arrival: Some(now),
+                    loaded_outcome: None,
                     is_removed: false,
                 })?;
                 self.appends += 1;

@@ -81,6 +81,7 @@ const RARE: &[Ending] = &[
     World::fail_access_in_service,
     World::restart_and_scrub,
     World::read_shifted_batches,
+    World::read_through_wrong_indexes,
 ];
 const RARE_ONE_IN: u64 = 10;
 

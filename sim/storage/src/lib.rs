@@ -21,13 +21,15 @@
 //! | A change of `index.interval.bytes`, then a crash | The same. Recovery uses the stored interval. |
 //! | A crash, then an idle store | In each of two passes, the scrubber reads every batch of the topics from the medium. It then finds a flipped bit, which stays reported across a restart and until its batch is deleted. |
 //! | A crash, then a shifted base offset between two adjoining batches | A read that starts in that batch fails or returns the original, and reports no hole. |
+//! | A crash, then corrupt offset indexes and a full disk | Reads return the original batches or fail, while the rebuilt indexes wait for space. |
 //! | An open, listing or read fails, in recovery or in service: an I/O error, no permission or no file descriptor | The same, at the next start |
 //! | The journal is ignored while `meta.properties` has `version=1` | The same |
 //! | A cell of the table of damage, after a crash or a shutdown; a flipped bit in one or both copies of a batch | The same for the logs outside its scope. Those within it are the same, reported, or wrong only as the table permits. |
 //!
 //! Without damage, a start must also understand its checkpoints, leader epochs and list of
-//! incarnations. No two reads in flight may have the same id. Right after each rollback and
-//! truncation, the producers and the last stable offset must agree with the remaining batches.
+//! incarnations. Retention by time must count from a batch's arrival. No two reads in flight may
+//! have the same id. Right after each rollback and truncation, the producers and the last stable
+//! offset must agree with the remaining batches.
 //!
 //! In a third of the seeds, the journal has its own volume. That fills up and loses power by
 //! itself, and is rolled back, emptied or wrongly mounted. The layout can change at a clean stop. A
@@ -67,6 +69,7 @@ mod trace;
 mod transactions;
 mod twins;
 mod world;
+mod wrong_indexes;
 
 use std::collections::BTreeMap;
 

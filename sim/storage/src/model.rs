@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use trialog_base::time::WallMs;
 use trialog_log::{Epochs, LogConfig, LogView};
 use trialog_sim_base::damage::Outcome;
 use trialog_wire::ids::{LeaderEpoch, LogId, Offset, ProducerId, Uuid};
@@ -17,6 +18,14 @@ pub struct Batch {
     /// The bytes after the leader epoch.
     pub body: Bytes,
     pub content: Content,
+    /// When the batch was appended; `None` after a crash, which may leave a file with an older time.
+    pub arrival: Option<WallMs>,
+    /// The marker of its transaction when the store last loaded the producers' state.
+    ///
+    /// A snapshot does not say whether a marker is committed, so the cleaner may act on one that is
+    /// truncated later. Kafka's `ProducerStateManager.loadProducerEntry` too restores only the open
+    /// transactions. A coordinator writes the same marker again, but this world may not.
+    pub loaded_outcome: Option<Content>,
     /// A read has found that compaction removed this marker.
     pub is_removed: bool,
 }
@@ -151,10 +160,13 @@ impl Partition {
 
     /// Whether the batch may lack its records, for a consumer that reads up to `high_watermark`.
     pub fn may_be_removed(&self, batch: &Batch, high_watermark: Offset) -> bool {
+        let may_have = |batch: &Batch, marker| {
+            [self.outcome(&batch.header), batch.loaded_outcome].contains(&Some(marker))
+        };
         let replaces = |later: &Batch| {
             later.content == batch.content
                 && later.header.base_offset < high_watermark
-                && self.outcome(&later.header) == Some(Content::Commit)
+                && may_have(later, Content::Commit)
         };
         if self.config.compact && batch.header.is_control() {
             // `transactions` checks that its records went first.
@@ -162,7 +174,7 @@ impl Partition {
         }
         batch.header.last_offset() < self.start
             || (self.config.compact
-                && (self.outcome(&batch.header) == Some(Content::Abort)
+                && (may_have(batch, Content::Abort)
                     || self.batches_from(batch.header.next_offset()).any(replaces)))
     }
 
@@ -242,6 +254,7 @@ impl Partition {
                 self.batches.retain(|batch| batch.header.base_offset < to);
                 (self.end, self.high_watermark) = (to, self.high_watermark.min(to));
                 self.on_synced(to);
+                self.note_loaded_outcomes();
             }
             Some(Truncation::All(start)) => self.clear(start),
             Some(Truncation::To(_)) | None => {}
@@ -282,6 +295,20 @@ impl Partition {
         self.start = view.start;
         self.durable_start = self.durable_start.max(view.durable_start);
         self.on_synced(view.durable);
+        Ok(())
+    }
+
+    /// Retention by time may move the log's start to `start` only past batches that are old enough.
+    pub fn check_expired(&self, start: Offset, now: WallMs) -> Checked {
+        let deleted = self.batches_from(self.start);
+        let mut deleted = deleted.filter(|batch| batch.header.last_offset() < start);
+        let last_arrival = deleted.next_back().and_then(|batch| batch.arrival);
+        let age_ms = last_arrival.map_or(i64::MAX, |arrival| now.0 - arrival.0);
+        require!(
+            age_ms >= self.config.retention_ms,
+            Lost,
+            "{self} starts at {start}, although the batch before that arrived only {age_ms} ms ago"
+        );
         Ok(())
     }
 
@@ -329,7 +356,16 @@ impl Partition {
         }
         (self.dir, self.end) = (view.dir, end);
         self.high_watermark = self.high_watermark.max(view.high_watermark).min(end);
+        self.note_loaded_outcomes();
         self.observe(view)
+    }
+
+    fn note_loaded_outcomes(&mut self) {
+        for index in 0..self.batches.len() {
+            let outcome = self.outcome(&self.batches[index].header);
+            let loaded = &mut self.batches[index].loaded_outcome;
+            *loaded = outcome.or(*loaded);
+        }
     }
 }
 

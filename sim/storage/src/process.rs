@@ -88,6 +88,7 @@ impl Process {
     /// A process with formatted log directories, which has not started.
     pub fn new(setup: Setup, mutants: Mutants) -> Process {
         let mut disk = Disk::new(setup.dirs as u64);
+        disk.set_time(WallMs(WALL_START_MS));
         let name = Name::new("meta.properties").expect("a valid name");
         for dir in 0..setup.dirs {
             let id = Uuid([dir as u8 + 1; 16]);
@@ -273,6 +274,7 @@ impl Process {
     pub fn advance_clock(&mut self, by: Duration) {
         self.now.mono = self.now.mono + by;
         self.now.wall = WallMs(WALL_START_MS + (self.now.mono.0 / 1_000_000) as i64);
+        self.disk.set_time(self.now.wall);
     }
 
     /// Completes an operation that is not held back, or fires a timer that is due. `None` if there is neither.

@@ -35,6 +35,7 @@ impl Setup {
             segment_bytes: draws.pick(&[1_000, 2_000, 6_000]),
             index_interval_bytes: draws.pick(&[1, 300]),
             retention_ms: -1,
+            retention_from_arrival: true,
             file_delete_delay_ms: draws.pick(&[0, 100]),
             min_cleanable_ratio_ppm: 1,
             delete_retention_ms: draws.pick(&[0, 0, 1_000]),

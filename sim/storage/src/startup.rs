@@ -16,6 +16,8 @@ const INCARNATION: Uuid = Uuid([7; 16]);
 
 impl World {
     pub fn crash(&mut self, crash: Crash) {
+        let is_healthy = !self.process.has_failed && !self.process.was_full;
+        let keeps_times = self.phase == Phase::Stopped && crash == Crash::Kill && is_healthy;
         self.process.crash(crash);
         self.phase = Phase::Stopped;
         self.deleting.clear();
@@ -25,6 +27,9 @@ impl World {
             partition.cancel_proofs();
             if crash != Crash::Kill {
                 partition.written = partition.synced;
+            }
+            for batch in &mut partition.batches {
+                batch.arrival.take_if(|_| !keeps_times);
             }
         }
     }

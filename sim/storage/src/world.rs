@@ -198,6 +198,7 @@ impl World {
                 partition.cancel_proofs();
             }
             if let Some((id, view)) = serving(store, partition) {
+                partition.check_expired(view.start, self.process.now.wall)?;
                 partition.observe(&view)?;
                 if let Some(epochs) = store.epochs(id) {
                     partition.check_first_epoch(epochs)?;

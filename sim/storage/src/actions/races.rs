@@ -10,7 +10,10 @@ use trialog_wire::ids::LogId;
 use crate::Checked;
 use crate::model::Content;
 use crate::process::Crash;
+use crate::setup::RETENTION_MS;
 use crate::world::{Phase, World};
+
+const MOST_OF_RETENTION: Duration = Duration::from_millis(RETENTION_MS * 4 / 5);
 
 impl World {
     pub(super) fn race(&mut self, index: usize, id: LogId) -> Checked {
@@ -24,8 +27,12 @@ impl World {
             self.fail_end_of_move(index, id)
         } else if self.process.draws.one_in(4) {
             self.leave_torn_segment(index)
-        } else {
+        } else if self.setup.dirs == 1 || self.partitions[index].is_metadata() {
             Ok(())
+        } else if self.partitions[index].config.retention_ms >= 0 {
+            self.backfill_during_move(index, id)
+        } else {
+            self.replace_records_during_move(index, id)
         }
     }
 
@@ -137,6 +144,71 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// A segment gets old records while its copy waits. Only the time of its new file then keeps
+    /// retention from deleting them after a restart.
+    fn backfill_during_move(&mut self, index: usize, id: LogId) -> Checked {
+        self.append(index)?;
+        self.overtake()?;
+        self.begin_move(index, id)?;
+        self.stall_soon(12)?;
+        self.process.advance_clock(MOST_OF_RETENTION);
+        self.append_aged(index, 10 * RETENTION_MS as i64)?;
+        self.overtake()?;
+        self.process.advance_clock(Duration::from_millis(110));
+        self.overtake()?;
+        self.end_move_and_restart(index, id)?;
+        self.commit(index);
+        self.process.advance_clock(MOST_OF_RETENTION / 2);
+        self.overtake()
+    }
+
+    /// Other batches take the offsets of some that a move has already copied.
+    fn replace_records_during_move(&mut self, index: usize, id: LogId) -> Checked {
+        self.append_some(index, id)?;
+        self.run_writeback()?;
+        self.begin_move(index, id)?;
+        self.overtake()?;
+        if self.serving(index).is_some() && self.phase == Phase::Running {
+            self.truncate(index, id)?;
+            self.overtake()?;
+        }
+        self.append_some(index, id)?;
+        self.end_move_and_restart(index, id)
+    }
+
+    fn run_writeback(&mut self) -> Checked {
+        self.overtake()?;
+        self.sleep()?;
+        self.overtake()
+    }
+
+    fn begin_move(&mut self, index: usize, id: LogId) -> Checked {
+        if self.serving(index).is_none() || self.phase != Phase::Running {
+            return Ok(());
+        }
+        let dir = 1 - self.partitions[index].dir;
+        self.note(index, format_args!("move to /d{dir}"));
+        self.call(|store, cx| store.move_log(cx, id, dir))
+    }
+
+    /// The restart makes the store read the copies.
+    fn end_move_and_restart(&mut self, index: usize, id: LogId) -> Checked {
+        self.process.hold_all(0);
+        self.overtake()?;
+        if self.serving(index).is_none() || self.phase != Phase::Running {
+            return Ok(());
+        }
+        self.note(index, format_args!("commit the move if it has caught up"));
+        self.call(|store, cx| store.commit_move(cx, id))?;
+        self.overtake()?;
+        if self.phase == Phase::Running {
+            self.stop()?;
+        }
+        self.crash(Crash::Kill);
+        self.start()?;
+        self.check_logs()
     }
 
     /// Releases before 0.5.0 created a segment early, so a power loss could leave one behind a gap.
