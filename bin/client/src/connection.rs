@@ -32,6 +32,9 @@ const API_VERSIONS_VERSION: i16 = 3;
 const CLOSED_AT_ONCE: &str = "closed the connection without a response; it may require TLS or SASL, which --command-config enables";
 const CLOSED_IN_HANDSHAKE: &str =
     "closed the connection during the TLS handshake; the port may not use TLS";
+/// The cause of a failure if the broker has sent a TLS alert in place of a response.
+pub const REQUIRES_TLS: &str =
+    "requires TLS: pass --command-config with security.protocol=SSL or SASL_SSL";
 const CLOSED: &str = "closed the connection";
 const AT_LIMIT: &str = "closes new connections before any request: it is at a connection limit (max.connections.per.ip, a connection rate or its open file limit), or it is starting or stopping. Its log names the limit";
 /// A broker at `max.connections` leaves new connections waiting.
@@ -283,9 +286,7 @@ impl Connection {
         let frame = loop {
             let not_kafka = |error| match error {
                 // The first bytes of a TLS alert.
-                FrameError::TooLarge { length, .. } if length >> 16 == 0x1503 => {
-                    "requires TLS: pass --command-config with security.protocol=SSL or SASL_SSL"
-                }
+                FrameError::TooLarge { length, .. } if length >> 16 == 0x1503 => REQUIRES_TLS,
                 _ => "does not speak Kafka's protocol",
             };
             if let Some(frame) = self.frames.next_frame().map_err(not_kafka)? {

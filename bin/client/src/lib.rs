@@ -42,7 +42,7 @@ pub mod view;
 
 pub use awaited::AwaitedBroker;
 pub use cluster::{Client, Routes, partitions_of};
-pub use connection::{Connection, address};
+pub use connection::{Connection, REQUIRES_TLS, address};
 pub use connector::Connector;
 pub use endpoint::Endpoint;
 pub use error::{Backoff, Error, Result};

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trialog_client::{Client, Connector, Error};
+use trialog_client::{Client, Connector, Error, REQUIRES_TLS};
 use trialog_terminal::exit::{self, Failure};
 use trialog_terminal::layout;
 use trialog_terminal::output::{plain, quoted};
@@ -182,11 +182,18 @@ pub(crate) fn connection_failure(error: Error, flag: &str) -> Failure {
     }
     Failure {
         code: 2,
-        message: format!(
-            "{}. Pass the address of a running broker with {flag} HOST:PORT.",
-            plain(&error.message)
-        ),
+        message: with_address_advice(&error.message, flag),
     }
+}
+
+/// Completes the `cause` of a failed connection. A broker that needs other security settings does
+/// run, so another address would not help.
+pub(crate) fn with_address_advice(cause: &str, flag: &str) -> String {
+    let cause = plain(cause);
+    if cause.contains(REQUIRES_TLS) {
+        return format!("{cause}.");
+    }
+    format!("{cause}. Pass the address of a running broker with {flag} HOST:PORT.")
 }
 
 /// Parses a topic name or group id.
@@ -204,4 +211,16 @@ pub(crate) fn timeout(text: &str) -> Result<Duration, &'static str> {
         .ok()
         .filter(|timeout| *timeout <= limit)
         .ok_or("expected a duration up to 24h, such as 30s or 5m")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_that_requires_tls_needs_no_other_address() {
+        let message = |cause| connection_failure(Error::retriable(cause).of("a:1"), "-b").message;
+        assert!(message("refused").ends_with("a running broker with -b HOST:PORT."));
+        assert_eq!(message(REQUIRES_TLS), format!("a:1 {REQUIRES_TLS}."));
+    }
 }

@@ -51,7 +51,7 @@ use trialog_wire::wire::{
 };
 
 use crate::imports::{self, Sources};
-use crate::options::Bootstrap;
+use crate::options::{self, Bootstrap};
 use crate::state_topics;
 use balance::Balance;
 use cluster::Cluster;
@@ -183,19 +183,14 @@ fn query_any(servers: &[String], connector: &Arc<Connector>) -> Result<Responses
         thread::spawn(move || drop(sender.send((Responses::of(&server, connector), server))));
     }
     drop(sender);
-    let mut advice =
-        "Pass the address of a running broker with --bootstrap-server HOST:PORT.".to_owned();
+    let mut is_any_silent = false;
     let (mut without_quorum, mut rejected, mut reasons) = (None, None, Vec::new());
     for (responses, server) in receiver {
         match responses {
             Ok(responses) if !responses.lacks_controller() => return Ok(responses),
             Ok(responses) => without_quorum = Some(responses),
             Err(error) if error.is_retriable => {
-                if is_silent(&error.message) {
-                    advice = format!(
-                        "A node is also silent while it starts, and while it has found no metadata quorum. {LOST_QUORUM_ADVICE}"
-                    );
-                }
+                is_any_silent |= is_silent(&error.message);
                 reasons.push(error.of(server).message);
             }
             Err(error) => rejected = Some(error.of(server)),
@@ -204,13 +199,16 @@ fn query_any(servers: &[String], connector: &Arc<Connector>) -> Result<Responses
     if let (None, Some(error)) = (&without_quorum, rejected) {
         return Err(error.into());
     }
-    without_quorum.ok_or_else(|| Failure {
-        code: 2,
-        message: format!(
-            "cannot get the cluster status: {}. {advice}",
-            plain(&reasons.join("; "))
-        ),
-    })
+    let cause = format!("cannot get the cluster status: {}", reasons.join("; "));
+    let message = if is_any_silent {
+        format!(
+            "{}. A node is also silent while it starts, and while it has found no metadata quorum. {LOST_QUORUM_ADVICE}",
+            plain(&cause)
+        )
+    } else {
+        options::with_address_advice(&cause, "--bootstrap-server")
+    };
+    without_quorum.ok_or(Failure { code: 2, message })
 }
 
 /// Did the node accept the connection, and then send nothing? A broker does so until it has registered with the active controller.
