@@ -28,6 +28,13 @@ pub struct Usage {
     pub peak_rss_mb: f64,
 }
 
+impl Usage {
+    /// Whether a JVM's compiler took more than a twentieth of the CPU time of the brokers.
+    pub fn is_cold(&self) -> bool {
+        self.jit_cpu > 0.05 * self.broker_cpu
+    }
+}
+
 pub fn reset_peak_rss(brokers: &[&Broker]) {
     for broker in brokers {
         std::fs::write(format!("/proc/{}/clear_refs", broker.pid()), "5")

@@ -6,6 +6,7 @@
 
 use trialog_tests::cli::Cli;
 
+use super::rates::Generator;
 use super::table::{Column, Sample};
 use super::target::{Listener, Target};
 use super::{backlog, clients, cold_reads, device};
@@ -15,8 +16,6 @@ pub const RUN_SECONDS: f64 = 30.0;
 /// About 500 records a second, each in a request of its own.
 pub const LIGHT_LOAD: &str = "--producers 1 --batch-size 1KiB --rate 535kB";
 const WARM_UP_SECONDS: f64 = 4.0;
-/// Kafka is warm when its JIT compiler takes at most this part of the broker's CPU time.
-const JIT_PART_MAX: f64 = 0.05;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Load {
@@ -30,6 +29,8 @@ pub enum Load {
     IdempotentKcat,
     /// Batches of 16 KiB at this many MB/s.
     Megabytes(u32),
+    /// Compressed records over TLS at this many MB/s.
+    Offered(Generator, u32),
     /// So many records a second, each in a request of its own.
     Records(u32),
     /// A light load, while another topic without syncs is saturated.
@@ -61,6 +62,7 @@ impl Load {
             Load::Kcat => "kcat".to_owned(),
             Load::IdempotentKcat => "Idempotent kcat".to_owned(),
             Load::Megabytes(rate) => format!("{rate} MB/s"),
+            Load::Offered(generator, rate) => format!("{}, {rate} MB/s", generator.label()),
             Load::Records(rate) => format!("{rate} records/s"),
             Load::BesideBurst => "Records beside a burst".to_owned(),
             Load::BesideColdReads => "Records beside cold reads".to_owned(),
@@ -83,7 +85,7 @@ impl Load {
         } else {
             run()
         };
-        sample.is_cold = usage.jit_cpu > JIT_PART_MAX * usage.broker_cpu;
+        sample.is_cold = usage.is_cold();
         target.delete_topic(&topic);
         sample
     }
@@ -109,6 +111,7 @@ impl Load {
                 let run = target.perf(topic, &format!("--rate {rate}MB {durations}"));
                 (Sample::of([("p99 ms", run.latencies_ms()[1])]), run.usage)
             }
+            Load::Offered(generator, rate) => generator.run(target, topic, rate),
             Load::Records(rate) => single_records(target, topic, rate, &durations),
             Load::BesideBurst => beside_burst(target, topic),
             Load::BesideColdReads => cold_reads::run(target, topic),

@@ -11,6 +11,7 @@ mod device;
 mod instructions;
 mod loads;
 mod perf;
+mod rates;
 mod restart;
 mod rows;
 mod settings;

@@ -1,8 +1,10 @@
 //! The rows of the table that put a load on running nodes.
 
 use super::loads::{Batches, Load};
+use super::rates::Generator::{self, Java, Librdkafka, Perf};
 use super::settings::{Presence, Settings};
 use super::table::Column::{self, Kafka, KafkaWithSyncs, Trialog, TrialogWithoutSyncs};
+use super::target::Listener;
 use super::volume::Disk;
 
 /// Rows that share their nodes.
@@ -10,6 +12,8 @@ pub struct Group {
     pub name: &'static str,
     pub nodes: usize,
     pub disk: Disk,
+    /// The listener through which the nodes replicate, and are warmed up.
+    pub listener: Listener,
     pub rows: &'static [Row],
 }
 
@@ -29,9 +33,32 @@ const LARGE: Load = Load::Saturating(Batches::Large);
 
 pub const GROUPS: &[Group] = &[
     Group {
+        name: "3, TLS",
+        nodes: 3,
+        disk: Disk::Local,
+        listener: Listener::Tls,
+        rows: &[
+            offered(Java, 1),
+            offered(Java, 4),
+            offered(Java, 16),
+            offered(Java, 32),
+            offered(Java, 64),
+            offered(Librdkafka, 1),
+            offered(Librdkafka, 4),
+            offered(Librdkafka, 16),
+            offered(Librdkafka, 32),
+            offered(Librdkafka, 64),
+            offered(Perf, 1),
+            offered(Perf, 4),
+            offered(Perf, 16),
+            offered(Perf, 32),
+        ],
+    },
+    Group {
         name: "1, local",
         nodes: 1,
         disk: Disk::Local,
+        listener: Listener::Plaintext,
         rows: &[
             row(100, LARGE, ALL),
             row(
@@ -55,6 +82,7 @@ pub const GROUPS: &[Group] = &[
         name: "1, limited",
         nodes: 1,
         disk: Disk::Limited,
+        listener: Listener::Plaintext,
         rows: &[
             row(12, LARGE, BOTH),
             row(1_000, LARGE, ALL),
@@ -67,12 +95,14 @@ pub const GROUPS: &[Group] = &[
         name: "1, two limited",
         nodes: 1,
         disk: Disk::LimitedWithJournal,
+        listener: Listener::Plaintext,
         rows: &[row(1_000, LARGE, ALONE)],
     },
     Group {
         name: "1, slow",
         nodes: 1,
         disk: Disk::Slow,
+        listener: Listener::Plaintext,
         rows: &[
             row(1_000, LARGE, ALONE),
             Row {
@@ -85,6 +115,7 @@ pub const GROUPS: &[Group] = &[
         name: "3, local",
         nodes: 3,
         disk: Disk::Local,
+        listener: Listener::Plaintext,
         rows: &[
             row(100, LARGE, BOTH),
             row(100, Load::Records(190), BOTH),
@@ -95,9 +126,14 @@ pub const GROUPS: &[Group] = &[
         name: "3, slow",
         nodes: 3,
         disk: Disk::Slow,
+        listener: Listener::Plaintext,
         rows: &[row(100, Load::Records(190), ALONE)],
     },
 ];
+
+const fn offered(generator: Generator, rate: u32) -> Row {
+    row(12, Load::Offered(generator, rate), BOTH)
+}
 
 const fn row(partitions: u64, load: Load, columns: &'static [Column]) -> Row {
     Row {

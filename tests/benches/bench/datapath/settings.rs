@@ -19,7 +19,7 @@ pub struct Settings {
     /// Measure only Trialog at its defaults, for example to compare two values of TRIALOG_BINARY.
     #[arg(long)]
     without_kafka: bool,
-    /// A factor for the durations of measurements. The first warm-up keeps its length.
+    /// A factor for the durations of measurements and warm-ups.
     #[arg(long, default_value_t = 1.0)]
     time: f64,
     /// A factor for the amounts of data and the partition counts.

@@ -93,24 +93,46 @@ impl Table<'_> {
         }
         let mut label = label;
         for (name, _) in &samples[Column::Trialog as usize][0].figures {
-            let cells = samples.each_ref().map(|samples| cell(samples, name));
+            let ours = median(&samples[Column::Trialog as usize], name);
+            let cells = samples.each_ref().map(|samples| cell(samples, name, ours));
             println!("| {label} | {name} | {} |", cells.join(" | "));
             label = "|";
         }
     }
 }
 
-/// The median of a figure, and its range.
-fn cell(samples: &[Sample], name: &str) -> String {
+fn figures(samples: &[Sample], name: &str) -> Vec<f64> {
     let figures = samples.iter().flat_map(|sample| &sample.figures);
-    let figures = figures.filter(|(other, figure)| other == name && figure.is_finite());
-    let figures = Vec::from_iter(figures.map(|(_, figure)| *figure));
+    let figures = figures.filter(|(other, figure)| other == name && !figure.is_nan());
+    figures.map(|(_, figure)| *figure).collect()
+}
+
+fn median(samples: &[Sample], name: &str) -> f64 {
+    let figures = figures(samples, name);
+    if figures.is_empty() {
+        return f64::NAN;
+    }
+    quantile(&figures, 0.5)
+}
+
+/// The median of a figure, and its range. A cold Kafka may do better when it is warm, so its figure
+/// is shown only if that already beats `ours`.
+fn cell(samples: &[Sample], name: &str, ours: f64) -> String {
+    let figures = figures(samples, name);
     if figures.is_empty() {
         return String::new();
     }
     let [min, median, max] = [0.0, 0.5, 1.0].map(|part| quantile(&figures, part));
     let digits = usize::from(median < 10.0) + usize::from(median < 2.0);
     let is_cold = samples.iter().any(|sample| sample.is_cold);
+    let wins = if name == "MB/s" {
+        median > ours
+    } else {
+        median < ours
+    };
+    if is_cold && !wins {
+        return COLD.to_owned();
+    }
     let cold = if is_cold { COLD } else { "" };
     format!("{median:.digits$}{cold} ({min:.digits$}–{max:.digits$})")
 }

@@ -1,7 +1,9 @@
 //! One or three warmed nodes of Trialog or Kafka. The rows share them, so the JVMs stay warm.
 
+use std::cell::RefCell;
 use std::fs::{self, DirEntry, File};
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use tempfile::TempDir;
 use trialog_tests::broker::{Broker, Kind, Setup, free_address};
@@ -11,6 +13,7 @@ use trialog_tests::cluster::{Cluster, NODES};
 use trialog_tests::tls;
 use trialog_tests::wait::Wait;
 
+use super::loads::Load;
 use super::perf::{Run, TOUCH};
 use super::rows::Group;
 use super::settings::Settings;
@@ -22,6 +25,9 @@ use crate::replicas::DEFAULTS;
 /// Smaller segments stay cached, or the next append to each would first read its last page.
 const EVICTED_BYTES_MIN: u64 = 256 << 10;
 
+/// The longest warm-up of Kafka.
+const WARM_UP_SECONDS_MAX: f64 = 600.0;
+
 pub struct Target<'a> {
     pub settings: &'a Settings,
     kind: Kind,
@@ -32,7 +38,7 @@ pub struct Target<'a> {
     directories: Vec<TempDir>,
     /// The nodes of the other target.
     idle_pids: Vec<u32>,
-    /// Only a single node listens there.
+    /// The first node's listener with TLS.
     tls_address: String,
 }
 
@@ -86,6 +92,10 @@ impl Target<'_> {
 
     pub fn bootstrap(&self) -> String {
         self.brokers()[0].bootstrap()
+    }
+
+    pub fn tls_address(&self) -> &str {
+        &self.tls_address
     }
 
     /// The volume of the first node's logs.
@@ -225,12 +235,12 @@ impl Target<'_> {
                 let link = home.path().join(format!("{id}"));
                 std::os::unix::fs::symlink(directory, link).expect("a link");
             }
-            Nodes::Three(Cluster::start_kind_on(
-                self.kind,
-                home.path(),
-                &[],
-                configure,
-            ))
+            let first = RefCell::new(Some(self.tls_address.clone()));
+            let adjust = |setup| {
+                let address = first.take().unwrap_or_else(free_address);
+                self.with_tls(configure(setup), &address)
+            };
+            Nodes::Three(Cluster::start_kind_on(self.kind, home.path(), &[], adjust))
         } else {
             let mut setup = configure(Setup::new(
                 self.kind,
@@ -242,32 +252,48 @@ impl Target<'_> {
                 setup = setup.with("trialog.journal.dir", &journal.path().to_string_lossy());
                 self.directories.push(journal);
             }
-            let setup = tls::with_stores(setup).with_listener("SECURE", "SSL", &self.tls_address);
-            Nodes::One(Box::new(setup.start()))
+            Nodes::One(Box::new(self.with_tls(setup, &self.tls_address).start()))
         };
         self.directories.push(home);
     }
 
-    /// Small requests reach the JIT compiler's thresholds soonest. A fixed rate adds the waiting fetches, and leaves the compiler a core.
+    fn with_tls(&self, setup: Setup, address: &str) -> Setup {
+        let setup = tls::with_stores(setup).with_listener("SECURE", "SSL", address);
+        match self.group.listener {
+            Listener::Plaintext => setup,
+            Listener::Tls => setup.with("inter.broker.listener.name", "SECURE"),
+        }
+    }
+
+    /// Warms Kafka up until its compiler is quiet for a whole round.
+    ///
+    /// Small requests reach the compiler's thresholds soonest. A fixed rate adds the waiting fetches,
+    /// and leaves the compiler a core. A codec has code of its own.
     fn warm_up(&mut self) {
-        let seconds = match (self.kind, self.group.nodes) {
-            (Kind::Trialog, _) => 0.5,
-            (Kind::Kafka, 1) => 15.0,
-            (Kind::Kafka, _) => 22.0,
+        let seconds = match self.kind {
+            Kind::Trialog => 0.5,
+            Kind::Kafka => 15.0,
         };
+        let mut loads = vec!["--batches-per-request 2", "--rate 1MB", "--rate 4MB", ""];
+        let mut rows = self.group.rows.iter();
+        if rows.any(|row| matches!(row.load, Load::Offered(..))) {
+            loads.extend(["--rate 1MB -z lz4", "--rate 1MB -z zstd"]);
+        }
         let topic = self.create_topic(self.settings.scaled(100));
-        let durations = format!("--warm-up 0s --duration {}ms", seconds * 1e3);
-        for flags in [
-            "--batches-per-request 2",
-            "--rate 1MB",
-            "--rate 1MB",
-            "--rate 4MB",
-            "",
-        ] {
-            self.perf(
-                &topic,
-                &format!("--batch-size 1KiB --record-size 250 {flags} {durations}"),
-            );
+        let durations = self.settings.durations(0.0, seconds);
+        let deadline = Instant::now() + self.settings.duration(WARM_UP_SECONDS_MAX);
+        let mut warm_runs = 0;
+        for flags in loads.iter().cycle() {
+            let flags = format!("--batch-size 1KiB --record-size 250 {flags} {durations}");
+            let run = self.perf_on(self.group.listener, &topic, &flags);
+            warm_runs = if run.usage.is_cold() {
+                0
+            } else {
+                warm_runs + 1
+            };
+            if warm_runs == loads.len() || Instant::now() >= deadline {
+                break;
+            }
         }
         self.delete_topic(&topic);
     }
