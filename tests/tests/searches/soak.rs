@@ -141,6 +141,13 @@ fn a_leaving_replica_completes_no_reassignment() {
     assert_eq!(reports.len(), 1);
 }
 
+/// A voter has only begun to catch up when a fault would replace the disks of another.
+#[test]
+fn a_voter_that_catches_up_is_no_part_of_a_majority() {
+    let seed = "run --seed 753008728543 --duration 6s --nodes 3 --strict";
+    assert_eq!(Home::new().json(0, seed).len(), 1);
+}
+
 /// In these seeds a removed voter has uncommitted records that no voter has.
 #[test]
 fn a_removed_voter_does_not_block_a_survey() {

@@ -117,13 +117,13 @@ pub(super) fn is_blank(machine: &Machine) -> bool {
     (machine.has_new_disks() || machine.has_dynamic_quorum()) && saved_epoch(machine).is_none()
 }
 
-/// The epoch in `quorum-state`, or in the first line of its copy.
+/// The epoch in `quorum-state`, or in a copy that can replace it. The copy of a voter that is still
+/// catching up cannot.
 fn saved_epoch(machine: &Machine) -> Option<LeaderEpoch> {
-    let names = [state_file::FILE_NAME, state_file::COPY_NAME];
-    names.into_iter().find_map(|name| {
-        let text = str::from_utf8(machine.disk.content(0, &[METADATA_LOG], name)?).ok()?;
-        Some(QuorumState::parse(text.lines().next()?).ok()?.epoch)
-    })
+    let text = |name| str::from_utf8(machine.disk.content(0, &[METADATA_LOG], name)?).ok();
+    let copy = text(state_file::COPY_NAME).filter(|copy| !copy.contains("\"restored\":true"));
+    let mut files = [text(state_file::FILE_NAME), copy].into_iter().flatten();
+    files.find_map(|text| Some(QuorumState::parse(text.lines().next()?).ok()?.epoch))
 }
 
 /// Gives a machine new disks. If it was a voter of a dynamic quorum, the operator replaces that voter a few seconds later.
