@@ -433,8 +433,21 @@ impl World {
         self.forget_vote(node)
     }
 
-    /// `node` misses the addition of a third voter, elects it, and forgets that vote.
-    fn forget_vote_for_unlisted(&mut self, node: usize) -> Checked {
+    /// A follower misses the addition of a third voter, elects it, and forgets that vote.
+    fn forget_vote_for_unlisted(&mut self, _: usize) -> Checked {
+        let Some(leader) = self.any_leader() else {
+            return Ok(());
+        };
+        let voters = self.quorum(leader).expect("a leader runs").voters();
+        let followers = (0..self.nodes.len())
+            .filter(|other| *other != leader && voters.contains_id(node_id(*other)));
+        let followers = Vec::from_iter(followers);
+        let Some(node) = self.runtime.draws.choose(followers) else {
+            return Ok(());
+        };
+        if !self.has_lost_files && self.runtime.draws.one_in(2) {
+            self.remove_third_voter(node)?;
+        }
         let Some(leader) = self.any_leader().filter(|leader| *leader != node) else {
             return Ok(());
         };
@@ -450,6 +463,9 @@ impl World {
             node_id(node),
             node_id(added)
         ));
+        if !self.runtime.draws.one_in(3) {
+            return self.elect_unlisted_behind_firewall(node, leader, added);
+        }
         let until = self.runtime.now() + 3 * FETCH_TIMEOUT;
         self.block(node, [leader], until);
         self.change_voters(added)?;
@@ -460,14 +476,66 @@ impl World {
         })? {
             self.block(added, 0..self.nodes.len(), self.runtime.now() + FAULT_MAX);
             self.forget_vote(node)?;
-            if self.runtime.draws.below(2) == 0 {
-                // The deposed leader has not resigned yet, and has records to commit.
-                self.block(node, [leader], self.runtime.now());
-                self.append()?;
-            }
             self.run_until(FAULT_MAX, |world| {
                 world.leaders().any(|(other, _)| other == leader)
             })?;
+        }
+        Ok(())
+    }
+
+    /// Rejected connections replace the `leader` at once. So it has not resigned yet, and has
+    /// records to commit, when `node` returns to it without the vote for `added`.
+    fn elect_unlisted_behind_firewall(
+        &mut self,
+        node: usize,
+        leader: usize,
+        added: usize,
+    ) -> Checked {
+        let until = self.runtime.now() + FAULT_MAX;
+        self.reject_between(leader, node, until);
+        self.change_voters(added)?;
+        self.run_until(FETCH_TIMEOUT / 4, |_| false)?;
+        for other in (0..self.nodes.len()).filter(|other| *other != leader) {
+            self.reject_between(leader, other, until);
+        }
+        if self.run_until(FETCH_TIMEOUT, |world| {
+            world.leaders().any(|(other, _)| other == added)
+        })? {
+            self.block(
+                added,
+                0..self.nodes.len(),
+                self.runtime.now() + 2 * FETCH_TIMEOUT,
+            );
+            self.forget_vote(node)?;
+            self.reject_between(leader, node, self.runtime.now());
+            self.append()?;
+            self.run_until(FETCH_TIMEOUT, |_| false)?;
+            // Only the new leader can then get the vote of `node`.
+            self.block(leader, 0..self.nodes.len(), self.runtime.now() + FAULT_MAX);
+            self.run_until(FAULT_MAX, |_| false)?;
+        }
+        Ok(())
+    }
+
+    fn reject_between(&mut self, one: usize, other: usize, until: Instant) {
+        for (from, to) in [(one, other), (other, one)] {
+            self.network.reject(from, to, until);
+            self.disconnect_clients(to);
+        }
+    }
+
+    /// Reduces a dynamic quorum of three to its leader and `node`.
+    fn remove_third_voter(&mut self, node: usize) -> Checked {
+        let Some(leader) = self.any_leader().filter(|leader| *leader != node) else {
+            return Ok(());
+        };
+        let quorum = self.quorum(leader).expect("a leader runs");
+        let (pair, others): (Vec<_>, Vec<_>) = (quorum.voters().keys())
+            .partition(|key| [node_id(node), node_id(leader)].contains(&key.id));
+        let usable = pair.iter().filter(|key| self.has_disk(**key)).count();
+        if quorum.kraft_version() > 0 && usable == 2 && others.len() == 1 {
+            self.remove_voters(leader, others)?;
+            self.run_until(FETCH_TIMEOUT / 4, |_| false)?;
         }
         Ok(())
     }
