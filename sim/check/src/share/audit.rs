@@ -31,6 +31,7 @@ pub struct LogContents {
 #[derive(Clone, Debug)]
 struct Content {
     is_transactional: bool,
+    key: Option<Bytes>,
     value: Option<Bytes>,
     headers: BTreeMap<Bytes, Option<Bytes>>,
 }
@@ -71,6 +72,19 @@ impl LogContents {
         self.records.retain(|offset, content| {
             content.is_transactional || *offset >= later.end || later.records.contains_key(offset)
         });
+    }
+
+    /// Whether a later record has the key of this one, which is outside a transaction.
+    ///
+    /// Each replica has its own cleaner, as in Kafka. So an earlier leader may have removed such a
+    /// record before the group reached it, although the present leader still serves it.
+    fn is_superseded(&self, offset: i64) -> bool {
+        let mut records = self.records.range(offset..).map(|(_, content)| content);
+        records.next().is_some_and(|first| {
+            !first.is_transactional
+                && first.key.is_some()
+                && records.any(|later| later.key == first.key)
+        })
     }
 
     /// The first delivered record that the log lacks, although compaction cannot have removed it.
@@ -125,12 +139,13 @@ fn next_record(
     }
     let record = &mut field(bytes)?;
     let (_attributes, _timestamp, delta) = (number(record)?, number(record)?, number(record)?);
-    let (_key, value) = (field(record), field(record));
+    let (key, value) = (field(record), field(record));
     let headers = (0..number(record)?).filter_map(|_| Some((field(record)?, field(record))));
     Some((
         base_offset + delta,
         Content {
             is_transactional,
+            key,
             value,
             headers: headers.collect(),
         },
@@ -200,11 +215,9 @@ impl Checker {
             } else {
                 known_starts.min().unwrap_or(log.end)
             };
-            let is_complete = |offset| {
-                partition
-                    .records
-                    .get(offset)
-                    .is_some_and(Record::may_be_complete)
+            let is_complete = |offset| match partition.records.get(offset) {
+                Some(record) => record.may_be_complete(),
+                None => partition.is_compacted && log.is_superseded(*offset),
             };
             if let Some((offset, _)) = log
                 .records
@@ -330,6 +343,7 @@ mod tests {
         let records = records.iter().map(|&(offset, is_transactional)| {
             let content = Content {
                 is_transactional,
+                key: None,
                 value: None,
                 headers: BTreeMap::new(),
             };
@@ -364,5 +378,15 @@ mod tests {
         let mut first = log(&[(0, false), (1, true), (2, false), (3, false)], 4);
         first.drop_compacted(&log(&[(2, false)], 3));
         assert_eq!(Vec::from_iter(first.records.into_keys()), [1, 2, 3]);
+    }
+
+    #[test]
+    fn only_a_later_record_with_its_key_supersedes_one_outside_a_transaction() {
+        let mut read = log(&[(0, false), (1, true), (2, false), (3, false)], 4);
+        for (content, key) in read.records.values_mut().zip(["a", "a", "b", "a"]) {
+            content.key = Some(key.into());
+        }
+        let superseded = [0, 1, 2, 3].map(|offset| read.is_superseded(offset));
+        assert_eq!(superseded, [true, false, false, false]);
     }
 }
