@@ -430,8 +430,8 @@ impl Transactions {
                 ctx.config
                     .transaction_abort_timed_out_transaction_cleanup_interval_ms(),
             ),
-            // The greatest plausible age. The time for expiry may lag only for a moment, and the
-            // deadline checks it again.
+            // The greatest plausible age, because `ctx.expiry` may lag now and catch up soon.
+            // `on_deadline` still deletes an id only if its age is proven.
             _ => (
                 (ctx.now.wall.0.saturating_sub(current.update_ms))
                     .max(ctx.expiry.written_age_ms(current.update_ms)),

@@ -146,7 +146,8 @@ impl StateWriter {
             self.state = copy.state;
             self.record = VoteRecord::Copied;
         } else if !copy.is_restored {
-            // The next start may no longer see those signs. What the log must reach still holds.
+            // The next start may no longer see those signs, so it must not trust this copy. A copy
+            // that says how far the log must reach is marked as restored instead of removed.
             if copy.required_epoch.is_some() || copy.min_log_end.is_some() {
                 self.is_file_restored = true;
             } else {
