@@ -125,6 +125,13 @@ pub fn require_log_end(copy: &str, end: LogEnd) -> Option<String> {
     Some(copy.to_text())
 }
 
+/// The state in the text of a [`COPY_NAME`]; `None` if that is damaged, or may lack votes.
+#[must_use]
+pub fn complete_state(copy: &str) -> Option<QuorumState> {
+    let copy = VoteCopy::parse(copy)?;
+    (!copy.is_restored).then_some(copy.state)
+}
+
 impl VoteCopy {
     pub fn to_text(self) -> String {
         let (state, fingerprint) = (self.state.to_text(1, []), self.fingerprint);

@@ -121,9 +121,9 @@ pub(super) fn is_blank(machine: &Machine) -> bool {
 /// catching up cannot.
 fn saved_epoch(machine: &Machine) -> Option<LeaderEpoch> {
     let text = |name| str::from_utf8(machine.disk.content(0, &[METADATA_LOG], name)?).ok();
-    let copy = text(state_file::COPY_NAME).filter(|copy| !copy.contains("\"restored\":true"));
-    let mut files = [text(state_file::FILE_NAME), copy].into_iter().flatten();
-    files.find_map(|text| Some(QuorumState::parse(text.lines().next()?).ok()?.epoch))
+    let state = text(state_file::FILE_NAME).and_then(|text| QuorumState::parse(text).ok());
+    let copy = || state_file::complete_state(text(state_file::COPY_NAME)?);
+    state.or_else(copy).map(|state| state.epoch)
 }
 
 /// Gives a machine new disks. If it was a voter of a dynamic quorum, the operator replaces that voter a few seconds later.
