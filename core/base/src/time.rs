@@ -51,7 +51,7 @@ pub struct Now {
 
 /// A broker's time is from a wrong clock if it is later than the present by more than this. It is
 /// also the default of `message.timestamp.after.max.ms`.
-const FUTURE_MS: i64 = 3_600_000;
+pub const FUTURE_MS: i64 = 3_600_000;
 
 /// The present as far as ages are concerned. Whatever deletes by age asks it, and never compares
 /// with [`Now::wall`].
@@ -126,6 +126,12 @@ impl ExpiryTime {
     #[must_use]
     pub fn is_future(self, written_ms: i64) -> bool {
         written_ms.saturating_sub(self.latest_ms) > FUTURE_MS
+    }
+
+    /// Whether this time is in the future by the earliest plausible present.
+    #[must_use]
+    pub fn may_be_future(self, timestamp_ms: i64) -> bool {
+        self.age_ms(timestamp_ms) < -FUTURE_MS
     }
 
     /// The same present, for times that this node has known only for `span`.

@@ -8,7 +8,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{DeletionEvent, DeletionReason};
 use trialog_base::mutate;
-use trialog_base::time::{ExpiryTime, Now};
+use trialog_base::time::{ExpiryTime, FUTURE_MS, Now};
 use trialog_log::Epochs;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -82,11 +82,39 @@ pub fn retained<'a>(
     log.chain(epochs, start..range.end).collect()
 }
 
+/// The arrival to store for a segment, from which retention later learns who has chosen its newest
+/// timestamp. A producer's timestamp in the future keeps the segment, and a broker's does not.
+///
+/// A broker stamps a batch when it arrives, so an arrival [soon after](is_dated_by_broker) the
+/// timestamp means a broker. That would also fit a producer's timestamp if the uploader's clock is
+/// ahead too. For example, a record for tomorrow 12:00 arrives when a wrong clock shows tomorrow 12:10.
+/// While the producers' timestamps may be in the future, the arrival is therefore moved out of that
+/// range. It only moves forward, which at worst keeps the segment for another hour.
+pub fn arrival_to_store(
+    time: ExpiryTime,
+    arrival_ms: i64,
+    newest_ms: i64,
+    newest_of_producers_ms: i64,
+) -> i64 {
+    if time.may_be_future(newest_of_producers_ms) {
+        if is_dated_by_broker(newest_ms, arrival_ms) {
+            return newest_ms.saturating_add(FUTURE_MS + 1);
+        }
+    } else if time.is_future(newest_ms) {
+        return newest_ms;
+    }
+    arrival_ms
+}
+
+fn is_dated_by_broker(newest_ms: i64, arrival_ms: i64) -> bool {
+    (0..=FUTURE_MS).contains(&arrival_ms.saturating_sub(newest_ms))
+}
+
 /// The end of the leading segments that are older than `retention_ms`.
 ///
 /// A time of arrival after the present is from a wrong clock, and must not stop retention. The
-/// segment is at least as old as the next one, whose records have arrived later. A timestamp in the
-/// future keeps its segment only if it is a producer's, which the upload shows by an earlier arrival.
+/// segment is at least as old as the next one, whose records have arrived later. For a timestamp
+/// in the future, see [`arrival_to_store`].
 fn expired_by_age(
     chain: &[(&Segment, Range<Offset>)],
     (now, time): (Now, ExpiryTime),
@@ -101,7 +129,7 @@ fn expired_by_age(
             arrival_age_ms = i64::MIN;
         }
         arrival_age_ms = arrival_age_ms.max(time.written_age_ms(arrival_ms));
-        let age_ms = if time.is_future(newest_ms) && newest_ms <= arrival_ms {
+        let age_ms = if time.is_future(newest_ms) && is_dated_by_broker(newest_ms, arrival_ms) {
             arrival_age_ms
         } else if counts_from_arrival {
             arrival_age_ms.min(time.age_ms(newest_ms))
@@ -341,7 +369,25 @@ mod tests {
                 expired_at(&chain, 200, retention_ms, counts_from_arrival).is_some()
             };
             assert!(expires(YEAR, 199) && !expires(YEAR, 200) && !expires(100, 0));
+            assert!(!expires(2 * YEAR, 0), "a clock was further ahead");
         }
+    }
+
+    #[test]
+    fn an_upload_with_a_disputed_clock_never_takes_a_producer_for_a_broker() {
+        const DAY: i64 = 86_400_000;
+        let (present, wrong) = (10 * DAY, 18 * DAY);
+        let time = ExpiryTime::new(WallMs(present), WallMs(wrong), Duration::ZERO);
+        let means_broker = |newest_ms, of_producers_ms| {
+            let stored = arrival_to_store(time, wrong, newest_ms, of_producers_ms);
+            assert!(stored >= wrong);
+            is_dated_by_broker(newest_ms, stored)
+        };
+        for planned in [12 * DAY, wrong - 5, wrong, wrong + 5, 30 * DAY] {
+            assert!(!means_broker(planned, planned));
+            assert!(!means_broker(planned.max(wrong - 1), planned));
+        }
+        assert!(means_broker(wrong - 1, present) && means_broker(30 * DAY, present));
     }
 
     /// The node has run for `now_ms`, since 1970.

@@ -13,6 +13,7 @@ use trialog_wire::ids::{LeaderEpoch, LogId, Offset, Uuid};
 
 use crate::context::{Completion, Context, Ticket};
 use crate::layout::{Batches, Manifest};
+use crate::retention::arrival_to_store;
 use crate::segment::{Segment, State};
 
 pub const READ_BYTES: u32 = 1 << 20;
@@ -165,14 +166,12 @@ impl Verification {
                 .chain(epochs.entries())
                 .copied(),
         );
-        // Retention knows a broker's timestamp in the future by an arrival that is no earlier.
-        let is_future = |ms| ctx.cx.expiry.is_future(ms);
-        let arrival_ms =
-            if is_future(summary.max_timestamp()) && !is_future(summary.producer_max_timestamp()) {
-                summary.max_timestamp()
-            } else {
-                self.closed.arrival_ms.min(ctx.cx.now.wall.0)
-            };
+        let arrival_ms = arrival_to_store(
+            ctx.cx.expiry,
+            self.closed.arrival_ms.min(ctx.cx.now.wall.0),
+            summary.max_timestamp(),
+            summary.producer_max_timestamp(),
+        );
         let segment = Segment {
             id: self.id,
             start: summary.start(),
