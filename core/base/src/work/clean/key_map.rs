@@ -2,6 +2,10 @@
 //!
 //! The hash is keyed, so a producer cannot construct two keys that collide and erase each other's records. Only jobs read the table. The
 //! log passes it from one job to the next, and recordings omit it.
+//!
+//! Colliding keys are stored in the order of their home slots (Robin Hood hashing), so the search
+//! for a missing key ends early. That is the usual search: a pass looks up every record of the log,
+//! but maps only its newest keys. In a table that is 90 % full, it reads about 6 slots and not 50.
 
 use std::fmt;
 use std::hint::black_box;
@@ -56,10 +60,8 @@ impl KeyMap {
     /// Whether a later record has the key with this hash.
     pub(super) fn is_obsolete(&self, hash: &Hash, offset: Offset) -> bool {
         let (slots, _) = self.table.as_chunks();
-        !slots.is_empty() && {
-            let stored = stored_offset(&slots[find(slots, hash)]);
-            stored > 0 && self.base.0 + i64::from(stored - 1) > offset.0
-        }
+        let latest = |index: usize| self.base.0 + i64::from(stored_offset(&slots[index]) - 1);
+        !slots.is_empty() && find(slots, hash).is_ok_and(|index| latest(index) > offset.0)
     }
 
     /// Hashes the keys of a chunk of records, and loads their slots into the CPU's cache.
@@ -102,20 +104,25 @@ impl KeyMap {
             self.grow(table);
         }
         let (slots, _) = table.as_chunks_mut();
-        let index = find(slots, hash);
-        if stored_offset(&slots[index]) == 0 {
-            let size = self
-                .next_size(slots.len())
-                .map_or(slots.len(), |_| self.slots_max);
-            let capacity = (size as u64).saturating_mul(self.load_factor_ppm.into()) / 1_000_000;
-            if self.len >= (capacity as usize).clamp(1, slots.len() - 1) {
-                return false;
+        let mut slot = [0; SLOT_BYTES];
+        slot[..HASH_BYTES].copy_from_slice(hash);
+        slot[HASH_BYTES..].copy_from_slice(&stored.to_le_bytes());
+        match find(slots, hash) {
+            Ok(index) => slots[index] = slot,
+            Err(_) if self.len >= self.capacity(slots.len()) => return false,
+            Err(index) => {
+                insert_at(slots, index, slot);
+                self.len += 1;
             }
-            self.len += 1;
         }
-        slots[index][..HASH_BYTES].copy_from_slice(hash);
-        slots[index][HASH_BYTES..].copy_from_slice(&stored.to_le_bytes());
         true
+    }
+
+    /// The keys that a table with so many slots may hold.
+    fn capacity(&self, slots: usize) -> usize {
+        let size = self.next_size(slots).map_or(slots, |_| self.slots_max);
+        let capacity = (size as u64).saturating_mul(self.load_factor_ppm.into()) / 1_000_000;
+        (capacity as usize).clamp(1, slots - 1)
     }
 
     /// The table doubles up to an eighth of the limit, and then takes all the rest, so the old and the new table fit together.
@@ -137,7 +144,8 @@ impl KeyMap {
         let (slots, _) = table.as_chunks_mut();
         for slot in old.as_chunks().0 {
             if stored_offset(slot) > 0 {
-                slots[find(slots, &slot[..HASH_BYTES])] = *slot;
+                let index = find(slots, &slot[..HASH_BYTES]).expect_err("each hash has one slot");
+                insert_at(slots, index, *slot);
             }
         }
     }
@@ -153,18 +161,35 @@ fn home(hash: &[u8], slots: usize) -> usize {
     scale(word, slots as u64) as usize
 }
 
-/// The slot that has `hash`, or else the free one where it belongs. One slot is always free.
+/// The slot that has `hash`, or as an error the index where it belongs. One slot is always free.
 #[inline]
-fn find(slots: &[Slot], hash: &[u8]) -> usize {
-    let mut index = home(hash, slots.len());
-    while stored_offset(&slots[index]) > 0 && slots[index][..HASH_BYTES] != *hash {
-        index = if index + 1 == slots.len() {
-            0
-        } else {
-            index + 1
-        };
+fn find(slots: &[Slot], hash: &[u8]) -> Result<usize, usize> {
+    let start = home(hash, slots.len());
+    let mut index = start;
+    while stored_offset(&slots[index]) > 0 {
+        if slots[index][..HASH_BYTES] == *hash {
+            return Ok(index);
+        }
+        // The subtraction wraps if a run of slots continues at the table's start, and keeps the order.
+        let distance_from = |home: usize| index.wrapping_sub(home);
+        if distance_from(home(&slots[index], slots.len())) < distance_from(start) {
+            break;
+        }
+        index = next_index(index, slots.len());
     }
-    index
+    Err(index)
+}
+
+/// Moves the keys from `index` up to the next free slot by one.
+fn insert_at(slots: &mut [Slot], mut index: usize, mut slot: Slot) {
+    while stored_offset(&slot) > 0 {
+        std::mem::swap(&mut slots[index], &mut slot);
+        index = next_index(index, slots.len());
+    }
+}
+
+fn next_index(index: usize, slots: usize) -> usize {
+    if index + 1 == slots { 0 } else { index + 1 }
 }
 
 /// Runs the job, and takes its map.
@@ -190,4 +215,38 @@ pub fn map_keys(job: &mut MapKeys) -> Result<Mapped, InvalidBatch> {
     }
     keys.table = table.into();
     Ok(Mapped { keys, full_at })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::rng::keyed;
+
+    /// Small tables fill up to their last free slot, so most runs of slots wrap around the end.
+    #[test]
+    fn a_full_table_finds_the_latest_offset_of_each_key_and_no_other_key() {
+        for slots in (2..60).chain([20_000]) {
+            let mut keys = KeyMap::new(Offset(0), slots * SLOT_BYTES as u64, 1_000_000, [7; 16]);
+            let (mut table, mut latest) = (Vec::new(), BTreeMap::new());
+            for offset in 0..4 * slots {
+                let key = keyed(0, 0, [slots, offset]) % (2 * slots);
+                let (hash, offset) = (keys.hash(&key.to_le_bytes()), Offset(offset.cast_signed()));
+                if keys.insert(&mut table, &hash, offset) {
+                    latest.insert(key, offset);
+                } else {
+                    assert!(!latest.contains_key(&key), "a known key needs no space");
+                }
+            }
+            assert_eq!(keys.len, latest.len());
+            keys.table = table.into();
+            for key in 0..2 * slots {
+                let (hash, offset) = (keys.hash(&key.to_le_bytes()), latest.get(&key).copied());
+                let earlier = offset.unwrap_or_default().previous();
+                assert_eq!(keys.is_obsolete(&hash, earlier), offset.is_some());
+                assert!(!keys.is_obsolete(&hash, offset.unwrap_or_default()));
+            }
+        }
+    }
 }
