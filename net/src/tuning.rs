@@ -7,10 +7,6 @@ use crate::disk::{Backend, DiskOptions};
 use crate::socket::SocketOptions;
 use crate::work::JobThreads;
 
-/// A write to the page cache may sleep, for example while a hypervisor maps a fresh page. If one
-/// thread cannot keep up with the journal, commits wait, so the count does not follow the cores.
-const WRITE_THREADS: usize = 4;
-
 /// The sizes of a node's runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tuning {
@@ -53,7 +49,7 @@ impl Tuning {
             disk: DiskOptions {
                 backend,
                 io_threads,
-                write_threads: WRITE_THREADS.min(io_threads),
+                write_threads: (cores / 2).clamp(1, 4).min(io_threads),
             },
             sockets: SocketOptions {
                 send_buffer: explicit(broker_key::SOCKET_SEND_BUFFER_BYTES),
@@ -89,7 +85,7 @@ mod tests {
                 tuning.disk.write_threads,
             ]
         };
-        assert_eq!(threads(1, &[]), [0, 1, 8, 4]);
+        assert_eq!(threads(1, &[]), [0, 1, 8, 1]);
         assert_eq!(
             threads(64, &[("socket.send.buffer.bytes", "-1")]),
             [8, 32, 32, 4]

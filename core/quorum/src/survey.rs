@@ -151,6 +151,10 @@ impl Quorum {
     /// A new voter whose log does not list it yet starts no election either, so a removed voter has
     /// no reason to report to its survey. The new voter therefore sends the pre-votes that request
     /// reports when a candidate needs its vote.
+    ///
+    /// The candidate gets one too, because it may be surveying. Suppose that A adds D, and then loses
+    /// its vote files, while neither B nor D has that change. B cannot reach D, so D's survey ends
+    /// only with a new leader. The election needs A, and A's survey needs D's report.
     pub(super) fn request_reports<L: MetadataLog>(
         &mut self,
         cx: &mut Cx,
@@ -158,28 +162,16 @@ impl Quorum {
         candidate: NodeId,
         candidate_end: LogEnd,
     ) {
-        if candidate_end > self.log_end(store) && self.surveys_unlisted() {
+        if candidate_end > self.log_end(store)
+            && self.is_surveying()
+            && !self.membership.may_campaign(self.log.high_watermark())
+            && (self.reports).begin_requests(cx.now.mono, self.config.election_timeout / 2)
+        {
             let unreported = self.reports.unreported(&self.membership);
             self.request_votes(cx, store, true, |voter| {
-                voter != candidate && unreported.contains(&voter)
+                voter == candidate || unreported.contains(&voter)
             });
         }
-    }
-
-    /// Whether such a new voter grants a pre-vote despite its survey. A pre-vote binds no voter, and
-    /// the grant is the only report that the candidate gets from it.
-    ///
-    /// Suppose that A adds D, and then loses its vote files, while neither B nor D has that change.
-    /// B cannot reach D, so D's survey ends only with a new leader. A's survey needs D's report, and
-    /// the election needs A.
-    pub(super) fn reports_by_grant(&self, cx: &mut Cx, candidate: NodeId, end: LogEnd) -> bool {
-        self.surveys_unlisted()
-            && self.voters().contains_id(candidate)
-            && !self.is_known_short(cx, end)
-    }
-
-    fn surveys_unlisted(&self) -> bool {
-        self.is_surveying() && !self.membership.may_campaign(self.log.high_watermark())
     }
 
     /// Returns whether this node may have forgotten a vote in its epoch. It then moves on to the last

@@ -47,6 +47,8 @@ pub(super) struct VoterReports {
     ends: BTreeMap<NodeId, SyncedLogEnd>,
     restart_wait: RestartWait,
     absence: Absence,
+    /// When this node may next request reports outside a campaign.
+    next_requests_at: Instant,
 }
 
 /// The voters that the first election after this node's start has done without.
@@ -133,6 +135,16 @@ impl VoterReports {
     pub fn unreported(&self, membership: &Membership) -> Vec<NodeId> {
         let others = membership.other_voters().into_iter().map(|voter| voter.id);
         others.filter(|id| !self.ends.contains_key(id)).collect()
+    }
+
+    /// Returns false if the last requests for reports were less than `interval` ago. A removed voter
+    /// responds to each with a pre-vote, which would otherwise cause the next request at once.
+    pub fn begin_requests(&mut self, now: Instant, interval: Duration) -> bool {
+        let is_due = now >= self.next_requests_at;
+        if is_due {
+            self.next_requests_at = now + interval;
+        }
+        is_due
     }
 
     /// Starts the wait at the end of startup. A node that has seen no epoch has nothing to lose.

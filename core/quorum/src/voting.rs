@@ -93,8 +93,6 @@ impl Quorum {
                 self.postpone_candidacy(cx, candidate.id);
             } else if requested.pre_vote {
                 self.report_longer_log(cx, store, candidate.id, end);
-            }
-            if requested.pre_vote {
                 self.request_reports(cx, store, candidate.id, end);
             }
             if vote_granted && !requested.pre_vote {
@@ -164,8 +162,7 @@ impl Quorum {
         if pre && end == local_end && self.has_precedence_over(cx, candidate.id) {
             return Some("it has the same log, and takes precedence");
         }
-        if self.is_vote_suspended(cx, end) && !(pre && self.reports_by_grant(cx, candidate.id, end))
-        {
+        if self.is_vote_suspended(cx, end) {
             return Some("it may have forgotten records that the candidate lacks");
         }
         if self.reports.withholds_vote(cx, &self.membership, end) {

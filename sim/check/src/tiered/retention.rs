@@ -54,7 +54,7 @@ impl TieredModel {
             let is_of_broker = header.is_control() || header.is_log_append_time();
             let timestamp = Some(header.max_timestamp).filter(|ms| !is_of_broker || is_right(ms));
             let since_ms = timestamp
-                .max(arrival_ms.filter(|ms| *ms <= wall_ms))
+                .max(arrival_ms.filter(is_right))
                 .unwrap_or(EPOCH_MS);
             !(0..wall_ms - since_ms).contains(&config.retention_ms)
         };
