@@ -51,7 +51,7 @@ pub struct Now {
 
 /// A broker's time is from a wrong clock if it is later than the present by more than this. It is
 /// also the default of `message.timestamp.after.max.ms`.
-pub const FUTURE_MS: i64 = 3_600_000;
+const FUTURE_MS: i64 = 3_600_000;
 
 /// The present as far as ages are concerned. Whatever deletes by age asks it, and never compares
 /// with [`Now::wall`].

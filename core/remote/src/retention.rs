@@ -8,7 +8,7 @@ use trialog_base::decision;
 use trialog_base::decision::Subject;
 use trialog_base::event::{DeletionEvent, DeletionReason};
 use trialog_base::mutate;
-use trialog_base::time::{ExpiryTime, FUTURE_MS, Now};
+use trialog_base::time::{ExpiryTime, Now};
 use trialog_log::Epochs;
 use trialog_wire::ids::{LogId, Offset};
 
@@ -16,6 +16,9 @@ use crate::catalog::{Catalog, RemoteLog};
 use crate::context::Context;
 use crate::instrumentation::Mutant;
 use crate::segment::Segment;
+
+/// See [`arrival_to_store`].
+const BROKER_STEP_MS: i64 = 10;
 
 /// The start after the offsets in `range` that are known to be deleted. A start is too low if a
 /// former leader's start was not replicated, or if its checkpoint is outdated or damaged.
@@ -85,29 +88,27 @@ pub fn retained<'a>(
 /// The arrival to store for a segment, from which retention later learns who has chosen its newest
 /// timestamp. A producer's timestamp in the future keeps the segment, and a broker's does not.
 ///
-/// A broker stamps a batch when it arrives, so an arrival [soon after](is_dated_by_broker) the
-/// timestamp means a broker. That would also fit a producer's timestamp if the uploader's clock is
-/// ahead too. For example, a record for tomorrow 12:00 arrives when a wrong clock shows tomorrow 12:10.
-/// While the producers' timestamps may be in the future, the arrival is therefore moved out of that
-/// range. It only moves forward, which at worst keeps the segment for another hour.
+/// Kafka's record has no field for that. Nor does the order of the two times tell: a record for
+/// tomorrow may arrive while a wrong clock shows next week. So a broker's timestamp is marked by an
+/// arrival that is later by a multiple of [`BROKER_STEP_MS`], and the arrival is rounded up to fit.
+/// A segment gets no mark if an earlier timestamp of a producer may be in the future too.
 pub fn arrival_to_store(
     time: ExpiryTime,
     arrival_ms: i64,
     newest_ms: i64,
     newest_of_producers_ms: i64,
 ) -> i64 {
-    if time.may_be_future(newest_of_producers_ms) {
-        if is_dated_by_broker(newest_ms, arrival_ms) {
-            return newest_ms.saturating_add(FUTURE_MS + 1);
-        }
-    } else if time.is_future(newest_ms) {
+    if newest_ms <= newest_of_producers_ms || time.may_be_future(newest_of_producers_ms) {
+        return arrival_ms + i64::from(is_dated_by_broker(newest_ms, arrival_ms));
+    }
+    if arrival_ms < newest_ms {
         return newest_ms;
     }
-    arrival_ms
+    arrival_ms + (newest_ms - arrival_ms).rem_euclid(BROKER_STEP_MS)
 }
 
 fn is_dated_by_broker(newest_ms: i64, arrival_ms: i64) -> bool {
-    (0..=FUTURE_MS).contains(&arrival_ms.saturating_sub(newest_ms))
+    newest_ms <= arrival_ms && arrival_ms.saturating_sub(newest_ms) % BROKER_STEP_MS == 0
 }
 
 /// The end of the leading segments that are older than `retention_ms`.
@@ -369,25 +370,27 @@ mod tests {
                 expired_at(&chain, 200, retention_ms, counts_from_arrival).is_some()
             };
             assert!(expires(YEAR, 199) && !expires(YEAR, 200) && !expires(100, 0));
-            assert!(!expires(2 * YEAR, 0), "a clock was further ahead");
+            assert!(!expires(2 * YEAR + 1, 0), "a clock was further ahead");
         }
     }
 
     #[test]
-    fn an_upload_with_a_disputed_clock_never_takes_a_producer_for_a_broker() {
+    fn an_upload_with_a_disputed_clock_records_who_has_chosen_the_timestamp() {
         const DAY: i64 = 86_400_000;
         let (present, wrong) = (10 * DAY, 18 * DAY);
         let time = ExpiryTime::new(WallMs(present), WallMs(wrong), Duration::ZERO);
         let means_broker = |newest_ms, of_producers_ms| {
             let stored = arrival_to_store(time, wrong, newest_ms, of_producers_ms);
-            assert!(stored >= wrong);
+            assert!((0..BROKER_STEP_MS).contains(&(stored - wrong.max(stored.min(newest_ms)))));
             is_dated_by_broker(newest_ms, stored)
         };
         for planned in [12 * DAY, wrong - 5, wrong, wrong + 5, 30 * DAY] {
             assert!(!means_broker(planned, planned));
             assert!(!means_broker(planned.max(wrong - 1), planned));
         }
-        assert!(means_broker(wrong - 1, present) && means_broker(30 * DAY, present));
+        for stamped in [wrong - DAY - 3, wrong - 1, wrong, 30 * DAY] {
+            assert!(means_broker(stamped, present));
+        }
     }
 
     /// The node has run for `now_ms`, since 1970.
