@@ -30,6 +30,10 @@ use crate::pool::{Pool, Queue, Worker};
 const RING_THREADS: usize = 3;
 /// The threads of a pool for a priority with few operations at a time.
 const SMALL_POOL: usize = 4;
+/// A write to the page cache may sleep, for example while a hypervisor maps a fresh page. Commits
+/// wait if the writeback falls behind, so it has this many threads on any machine. Commits that
+/// bypass the journal do not: writes that end at different times would need more syncs.
+const WRITEBACK_THREADS: usize = 4;
 /// Writes to fewer files use plain system calls, because the file system may hand them to a kernel worker.
 const RING_WRITES_MIN: usize = 8;
 /// Older kernels run one thread's direct writes in turn if their inodes hash alike, even in different
@@ -43,7 +47,7 @@ pub struct DiskOptions {
     pub backend: Backend,
     /// Concurrent reads, and concurrent syncs, in each log directory.
     pub io_threads: usize,
-    /// Threads of each log directory and priority that copy batches into the page cache.
+    /// Threads of each log directory and priority that copy unjournaled batches into the page cache.
     pub write_threads: usize,
 }
 
@@ -52,7 +56,10 @@ impl DiskOptions {
     fn descriptors_per_dir(&self) -> usize {
         match self.backend {
             Backend::Threads => 2 + DIRECT_MAX,
-            Backend::Uring { .. } => 3 + DIRECT_MAX + 2 * self.pool_size() + 3 * self.write_threads,
+            Backend::Uring { .. } => {
+                let write_threads = 2 * self.write_threads + WRITEBACK_THREADS;
+                3 + DIRECT_MAX + 2 * self.pool_size() + write_threads
+            }
         }
     }
 
@@ -252,11 +259,10 @@ impl Shared {
     }
 
     fn writes(self, priority: DiskPriority) -> io::Result<Vec<Staged<Write>>> {
+        let backend = self.options.backend.for_writes(&self.file_system);
         let (threads, backend) = match priority {
-            Bypass | Writeback | Bulk => (
-                self.options.write_threads,
-                self.options.backend.for_writes(&self.file_system),
-            ),
+            Bypass | Bulk => (self.options.write_threads, backend),
+            Writeback => (WRITEBACK_THREADS, backend),
             Metadata | Commit | Background => (1, Backend::Threads),
         };
         let config = EngineConfig {
