@@ -13,7 +13,7 @@ use trialog_transfer_core::io::{Fetch, Fetched, Leader, Response};
 use trialog_wire::ids::Uuid;
 use trialog_wire::wire::fetch_request::{FetchPartition, FetchTopic};
 use trialog_wire::wire::fetch_response::PartitionData;
-use trialog_wire::wire::{ApiKey, ErrorCode, FetchRequest, Str};
+use trialog_wire::wire::{ApiKey, ErrorCode, FetchRequest, Str, batch};
 
 use crate::lanes::Lanes;
 use crate::router::Router;
@@ -24,7 +24,8 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The responses of all leaders share this, which bounds the memory.
 const POLL_BYTES: usize = 16 << 20;
 const PARTITION_BYTES: i32 = 4 << 20;
-const IDLE_WAIT_MS: i32 = 200;
+const IDLE_WAIT: Duration = Duration::from_millis(200);
+const IDLE_TIME_MIN: Duration = Duration::from_millis(1);
 /// Before KAFKA-15776, a read from tiered storage must complete within the wait of its fetch.
 const BACKLOG_WAIT_MS: i32 = 2000;
 /// After a response with less, a lane pauses for [`POLL_INTERVAL`], so that records accumulate.
@@ -62,6 +63,8 @@ struct Lane {
     served: BTreeMap<TopicPartition, u64>,
     /// Since when the leader has returned nothing, although it has more records.
     starved_since: BTreeMap<TopicPartition, Instant>,
+    /// When each partition has returned a part of a backlog, unless it has been fetched again since.
+    backlog_at: BTreeMap<TopicPartition, Instant>,
     /// It shrinks on a slow link, where a full response would exceed the timeout.
     max_bytes: usize,
     is_idle: bool,
@@ -146,6 +149,7 @@ impl Lane {
             requests: 0,
             served: BTreeMap::new(),
             starved_since: BTreeMap::new(),
+            backlog_at: BTreeMap::new(),
             max_bytes: POLL_BYTES,
             is_idle: false,
             ready_at: Instant::now(),
@@ -158,6 +162,9 @@ impl Lane {
         self.requests += 1;
         self.max_bytes = self.max_bytes.min(share).max(SMALL_BYTES);
         fetches.sort_by_cached_key(|(fetch, _)| self.served.get(&fetch.partition).copied());
+        for (fetch, _) in &fetches {
+            self.backlog_at.remove(&fetch.partition);
+        }
         let response = self.call(&fetches);
         let is_slow = started.elapsed() > self.client.timeout() / 6;
         let (mut partitions, throttle) = match &response {
@@ -204,13 +211,23 @@ impl Lane {
         };
         self.is_idle = bytes == 0;
         let pause = if bytes < SMALL_BYTES {
-            POLL_INTERVAL
+            self.idle_time(POLL_INTERVAL)
         } else {
             Duration::ZERO
         };
         // KIP-219: a throttled client waits, or its next request would time out.
         self.ready_at = (started + pause).max(Instant::now() + throttle);
         round
+    }
+
+    /// How long to wait for new records, which is `usual` unless a backlog will soon need the lane.
+    ///
+    /// While the caller stores a block of one partition, it fetches only the other partitions. If
+    /// those are at their ends, a full wait would delay each block of the backlog by 250 ms. The
+    /// wait grows with the time, because the caller may never fetch that partition again.
+    fn idle_time(&self, usual: Duration) -> Duration {
+        let latest = self.backlog_at.values().max();
+        latest.map_or(usual, |at| (at.elapsed() / 4).clamp(IDLE_TIME_MIN, usual))
     }
 
     fn call(
@@ -241,7 +258,7 @@ impl Lane {
         let mut request = FetchRequest {
             max_wait_ms: match (self.starved_since.is_empty(), self.is_idle) {
                 (false, _) => BACKLOG_WAIT_MS.min(self.client.broker_timeout_ms()),
-                (true, true) => IDLE_WAIT_MS,
+                (true, true) => self.idle_time(IDLE_WAIT).as_millis() as i32,
                 (true, false) => 0,
             },
             min_bytes: 1,
@@ -306,6 +323,10 @@ impl Lane {
         if block.len() < SMALL_BYTES {
             // A small slice would keep the entire response in memory.
             block = Bytes::copy_from_slice(&block);
+        } else if (batch::batches(&block).map_while(|batch| batch.ok()).last())
+            .is_some_and(|last| last.header.next_offset().0 < data.high_watermark)
+        {
+            self.backlog_at.insert(partition.clone(), Instant::now());
         }
         if !block.is_empty() {
             self.served.insert(partition.clone(), self.requests);
