@@ -61,7 +61,7 @@ install_python() {
   python3 -c 'import venv, ensurepip' || debian python python3-venv
   [ -z "${missing[python]:-}" ] || return
   rm -rf $venv
-  python3 -m venv $venv && $venv/bin/pip install -q --disable-pip-version-check kafka-python==3.0.13 confluent-kafka==2.16.2 ||
+  python3 -m venv $venv && $venv/bin/pip install -q --disable-pip-version-check kafka-python==3.0.13 confluent-kafka==2.17.0 ||
     missing[python]="kafka-python did not install: it takes python3 with venv, and pip that reaches a package index"
 }
 
