@@ -1,5 +1,5 @@
 // Day runs the same production day against Trialog or Apache Kafka. Run it from the root of the
-// repository. docs/performance.md describes the method.
+// repository.
 package main
 
 import (

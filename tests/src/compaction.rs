@@ -12,7 +12,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 
 use crate::client::{Client, text};
-use crate::wait::until;
+use crate::wait::{TIMEOUT, Wait};
 
 /// Broker properties with which the cleaner starts on any dirty segment within 50 ms.
 pub const EAGER_CLEANER: [(&str, &str); 2] = [
@@ -65,7 +65,8 @@ pub fn closed_bytes(data: &Path, topic: &str) -> u64 {
 pub fn wait_until_clean(data: &Path, topic: &str) -> i64 {
     let (_, active_base) = closed_segments(data, topic);
     let entry = format!("{topic} 0 {active_base}");
-    until(&format!("the cleaner's checkpoint has `{entry}`"), || {
+    // In the benchmark, Kafka's cleaner needs minutes.
+    Wait::within(5 * TIMEOUT).until(&format!("the cleaner's checkpoint has `{entry}`"), || {
         fs::read_to_string(data.join("cleaner-offset-checkpoint"))
             .is_ok_and(|checkpoint| checkpoint.lines().any(|line| line == entry))
     });

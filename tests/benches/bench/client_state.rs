@@ -76,7 +76,7 @@ fn init(client: &mut Client, index: i64) {
 }
 
 fn add_group(client: &mut Client, index: i64) {
-    let request = commit(&format!("group-{index}"), 1);
+    let request = commit(&format!("group-{index}"), WIDE, 1);
     until_served(client, 0, |client| is_committed(&call(client, 8, &request)));
 }
 

@@ -1,4 +1,4 @@
-//! Cleans 2 GiB beside a running producer, on Trialog and on Apache Kafka: the cleaner's rate and memory, and the producer's latency.
+//! Cleans a log beside a running producer, on Trialog and on Apache Kafka: the cleaner's rate and memory, and the producer's latency.
 
 use std::collections::VecDeque;
 use std::io::Read;
@@ -28,28 +28,31 @@ const LIVE_TOPIC: &str = "live";
 const SEND_INTERVAL: Duration = Duration::from_millis(2);
 /// How long the producer is measured before the cleaner starts.
 const BASELINE: Duration = Duration::from_secs(4);
-/// Each figure is the median of this many passes.
-const ROUNDS: usize = 5;
 
 /// A log to clean. It has two full segments.
 #[derive(Clone, Copy)]
 struct Shape {
     segment_bytes: u64,
     value_bytes: usize,
-    /// Each record's key is drawn at random from this many. They fit into the dedupe buffer, so one pass cleans the log.
+    /// Each record's key is drawn at random from this many. One pass maps about five million.
     keys: u64,
+    /// Each figure is the median of so many logs.
+    rounds: usize,
 }
 
+/// They have about 440,000 and 18 million different keys.
 const SHAPES: [Shape; 2] = [
     Shape {
-        segment_bytes: GIB,
+        segment_bytes: GIB / 2,
         value_bytes: 1_000,
-        keys: 1_000_000,
+        keys: 500_000,
+        rounds: 3,
     },
     Shape {
-        segment_bytes: GIB,
-        value_bytes: 100,
-        keys: 4_000_000,
+        segment_bytes: GIB / 2,
+        value_bytes: 24,
+        keys: 30_000_000,
+        rounds: 1,
     },
 ];
 
@@ -58,12 +61,13 @@ const WARM_UP: Shape = Shape {
     segment_bytes: GIB / 8,
     value_bytes: 100,
     keys: 100_000,
+    rounds: 1,
 };
 
 const FIGURES: [(&str, &str); 11] = [
-    ("rate", "MB/s"),
+    ("duration", "s"),
     ("size afterwards", "%"),
-    ("broker CPU", "s/GB"),
+    ("broker CPU, also for the producer", "s"),
     ("RSS before", "MiB"),
     ("peak RSS meanwhile", "MiB"),
     ("producer p50 before", "ms"),
@@ -104,7 +108,8 @@ fn measure_broker(kind: Kind) -> [Measured; SHAPES.len()] {
     created.expect("a topic");
     clean(&broker, &data, WARM_UP, 0);
     SHAPES.map(|shape| {
-        let rounds = Vec::from_iter((0..ROUNDS).map(|round| clean(&broker, &data, shape, round)));
+        let rounds =
+            Vec::from_iter((0..shape.rounds).map(|round| clean(&broker, &data, shape, round)));
         eprintln!("        {kind:?} {rounds:.1?}");
         std::array::from_fn(|index| {
             let values = rounds.iter().map(|round| round[index]);
@@ -135,9 +140,9 @@ fn clean(broker: &Broker, data: &Path, shape: Shape, round: usize) -> Measured {
         wait_until_clean(data, &topic);
     });
     [
-        bytes / 1e6 / started.elapsed().as_secs_f64(),
+        started.elapsed().as_secs_f64(),
         100.0 * closed_bytes(data, &topic) as f64 / bytes,
-        (broker.cpu_seconds() - cpu) / (bytes / 1e9),
+        broker.cpu_seconds() - cpu,
         resident as f64 / f64::from(1 << 20),
         broker.peak_resident_bytes() as f64 / f64::from(1 << 20),
         quantile(&before, 0.5),

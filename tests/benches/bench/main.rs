@@ -6,6 +6,7 @@
 mod acls;
 mod chart;
 mod client_state;
+mod commands;
 mod compaction;
 mod datapath;
 mod disk;
@@ -61,10 +62,11 @@ impl Line {
     }
 }
 
-const PARTS: [(&str, fn() -> Vec<Line>); 18] = [
+const PARTS: [(&str, fn() -> Vec<Line>); 19] = [
     ("traffic", traffic::measure),
     ("replicas-failover", replicas::measure_failover),
     ("client-state", client_state::measure),
+    ("commands", commands::measure),
     ("compaction", compaction::measure),
     ("startup", startup::measure),
     ("groups", groups::measure),

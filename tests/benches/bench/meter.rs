@@ -13,7 +13,7 @@ pub struct Meter<'a> {
     step_time: [f64; 2],
 }
 
-/// CPU times are in seconds per GB.
+/// CPU times are in seconds per GB, or in ms per operation.
 #[derive(Debug)]
 pub struct Usage {
     /// Without the JIT compiler and the idle brokers.
@@ -59,10 +59,15 @@ impl<'a> Meter<'a> {
     }
 
     pub fn finish(self, bytes: u64) -> Usage {
-        let (end, gigabytes) = (
-            Meter::start(&self.brokers, self.idle_pids),
-            bytes as f64 / 1e9,
-        );
+        self.finish_units(bytes as f64 / 1e9)
+    }
+
+    pub fn finish_operations(self, count: u32) -> Usage {
+        self.finish_units(f64::from(count) / 1e3)
+    }
+
+    fn finish_units(self, units: f64) -> Usage {
+        let end = Meter::start(&self.brokers, self.idle_pids);
         let peak = self
             .brokers
             .iter()
@@ -71,10 +76,10 @@ impl<'a> Meter<'a> {
         let [step, process] = [0, 1].map(|index| end.step_time[index] - self.step_time[index]);
         let jit = (end.jit_seconds - self.jit_seconds).max(0.0);
         Usage {
-            machine_cpu: (end.machine_seconds - self.machine_seconds - jit) / gigabytes,
-            broker_cpu: (end.broker_seconds - self.broker_seconds - jit) / gigabytes,
+            machine_cpu: (end.machine_seconds - self.machine_seconds - jit) / units,
+            broker_cpu: (end.broker_seconds - self.broker_seconds - jit) / units,
             jit_cpu: if end.jit_seconds > 0.0 {
-                jit / gigabytes
+                jit / units
             } else {
                 f64::NAN
             },

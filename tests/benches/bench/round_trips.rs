@@ -80,7 +80,7 @@ fn fill(broker: &Broker, first_ms: i64) {
         .stable_offset()
         .expect("a coordinator");
     for group in 0..GROUPS {
-        let request = commit(&format!("group-{group}"), 1);
+        let request = commit(&format!("group-{group}"), WIDE, 1);
         until("the coordinator serves", || {
             is_committed(&call(client, 8, &request))
         });
@@ -144,7 +144,7 @@ fn cases(first_ms: i64) -> Vec<Case> {
             Case::new(
                 name("commit offsets"),
                 8,
-                [commit(&group, count)],
+                [commit(&group, WIDE, count)],
                 is_committed,
             ),
             Case::new(name("fetch offsets"), 7, [offsets], move |response| {
@@ -298,7 +298,7 @@ fn fetch(fetch_offset: i64) -> FetchRequest {
     }
 }
 
-pub fn commit(group: &str, partitions: i32) -> OffsetCommitRequest {
+pub fn commit(group: &str, topic: &str, partitions: i32) -> OffsetCommitRequest {
     let partition = |partition_index| OffsetCommitRequestPartition {
         partition_index,
         ..Default::default()
@@ -306,7 +306,7 @@ pub fn commit(group: &str, partitions: i32) -> OffsetCommitRequest {
     OffsetCommitRequest {
         group_id: group.to_owned().into(),
         topics: vec![OffsetCommitRequestTopic {
-            name: WIDE.into(),
+            name: topic.to_owned().into(),
             partitions: (0..partitions).map(partition).collect(),
             ..Default::default()
         }],

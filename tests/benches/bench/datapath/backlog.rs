@@ -10,9 +10,7 @@ const MEGABYTES: u64 = 1_000;
 
 pub fn run(target: &Target, topic: &str) -> (Sample, Usage) {
     let megabytes = target.settings.scaled(MEGABYTES);
-    let fill = "--fetchers 0 --warm-up 0s --duration 1h --size";
-    target.perf(topic, &format!("{fill} {megabytes}MB"));
-    rustix::fs::sync();
+    target.fill(topic, megabytes);
     let read = |consumers: u64| {
         let (meter, started) = (target.meter(), Instant::now());
         std::thread::scope(|scope| {

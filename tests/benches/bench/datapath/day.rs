@@ -19,7 +19,7 @@ const PHASES: [(&str, &str); 6] = [
 ];
 
 pub fn add_rows(settings: &Settings, table: &mut Table) {
-    if settings.selects(LABEL, Presence::Always) {
+    if settings.selects(LABEL, Presence::OnRequest) {
         let columns = [Column::Trialog, Column::Kafka];
         table.add(LABEL, &columns, |column| run(settings, column));
     }

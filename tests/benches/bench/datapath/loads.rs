@@ -8,24 +8,19 @@ use trialog_tests::cli::Cli;
 
 use super::rates::Generator;
 use super::table::{Column, Sample};
-use super::target::{Listener, Target};
-use super::{backlog, clients, cold_reads, device};
+use super::target::Target;
+use super::{backlog, clients, cold_reads, commits, device, logins, moves};
 use crate::meter::Usage;
 
-pub const RUN_SECONDS: f64 = 30.0;
 /// About 500 records a second, each in a request of its own.
 pub const LIGHT_LOAD: &str = "--producers 1 --batch-size 1KiB --rate 535kB";
-const WARM_UP_SECONDS: f64 = 4.0;
+const WARM_UP_SECONDS: f64 = 2.0;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Load {
     /// As fast as possible.
     Saturating(Batches),
-    /// Kafka's `ProducerPerformance` at its defaults, without a consumer.
-    JavaProducer,
-    /// librdkafka's producer at its defaults, without a consumer.
-    Kcat,
-    /// The same with idempotence, and so with five requests in flight, each a batch of 16 KiB.
+    /// librdkafka with idempotence, and so with five requests in flight, each a batch of 16 KiB.
     IdempotentKcat,
     /// Batches of 16 KiB at this many MB/s.
     Megabytes(u32),
@@ -39,15 +34,19 @@ pub enum Load {
     BesideColdReads,
     /// Consumers read 1 GB from the page cache.
     Backlog,
+    /// So many clients log in repeatedly.
+    Logins(u32),
+    /// A client commits the offsets of all partitions.
+    Commits,
+    /// The partitions move to other brokers, with so many MB.
+    Move(u64),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Batches {
     Large,
     Small,
-    /// Large ones over TLS.
-    Tls,
-    /// JSON events, 64 KiB in a batch before compression.
+    /// JSON events, 4 KiB in a batch before compression.
     Zstd,
 }
 
@@ -56,10 +55,7 @@ impl Load {
         match self {
             Load::Saturating(Batches::Large) => "16 KiB batches".to_owned(),
             Load::Saturating(Batches::Small) => "1 KiB batches".to_owned(),
-            Load::Saturating(Batches::Tls) => "TLS".to_owned(),
-            Load::Saturating(Batches::Zstd) => "JSON with zstd".to_owned(),
-            Load::JavaProducer => "Java's producer".to_owned(),
-            Load::Kcat => "kcat".to_owned(),
+            Load::Saturating(Batches::Zstd) => "4 KiB batches with zstd".to_owned(),
             Load::IdempotentKcat => "Idempotent kcat".to_owned(),
             Load::Megabytes(rate) => format!("{rate} MB/s"),
             Load::Offered(generator, rate) => format!("{}, {rate} MB/s", generator.label()),
@@ -67,19 +63,25 @@ impl Load {
             Load::BesideBurst => "Records beside a burst".to_owned(),
             Load::BesideColdReads => "Records beside cold reads".to_owned(),
             Load::Backlog => "A backlog of 1 GB".to_owned(),
+            Load::Logins(clients) => format!("TLS and SCRAM logins, {clients} at a time"),
+            Load::Commits => "A commit of all offsets".to_owned(),
+            Load::Move(megabytes) => format!("A move of {megabytes} MB"),
         }
     }
 
     /// Each run has a topic of its own, because the disk may not hold two.
     pub fn sample(self, target: &Target, partitions: u64, column: Column) -> Sample {
-        let topic = target.create_topic(partitions);
+        let topic = match self {
+            Load::Move(_) => target.create_topic_with(partitions, 1),
+            _ => target.create_topic(partitions),
+        };
         match column {
             Column::Trialog | Column::Kafka => {}
             Column::KafkaWithSyncs => configure(target, &topic, "flush.messages=1"),
             Column::TrialogWithoutSyncs => configure(target, &topic, RELAXED),
         }
         target.settle();
-        let run = || self.run(target, &topic);
+        let run = || self.run(target, &topic, partitions);
         let (mut sample, usage) = if column == Column::Kafka && self.is_saturating() {
             device::beside_writeback(run)
         } else {
@@ -91,31 +93,31 @@ impl Load {
     }
 
     fn is_saturating(self) -> bool {
-        matches!(
-            self,
-            Load::Saturating(_) | Load::JavaProducer | Load::Kcat | Load::IdempotentKcat
-        )
+        matches!(self, Load::Saturating(_) | Load::IdempotentKcat)
     }
 
-    fn run(self, target: &Target, topic: &str) -> (Sample, Usage) {
-        let durations = target.settings.durations(WARM_UP_SECONDS, RUN_SECONDS);
+    fn run(self, target: &Target, topic: &str, partitions: u64) -> (Sample, Usage) {
+        let durations = target
+            .settings
+            .durations(WARM_UP_SECONDS, target.run_seconds());
         match self {
             Load::Saturating(batches) => saturate(target, topic, batches),
-            Load::JavaProducer => clients::java_producer(target, topic),
-            Load::Kcat => clients::kcat(target, topic, &[]),
-            Load::IdempotentKcat => {
-                let properties = ["enable.idempotence=true", "batch.size=16384"];
-                clients::kcat(target, topic, &properties)
-            }
+            Load::IdempotentKcat => clients::idempotent_kcat(target, topic),
             Load::Megabytes(rate) => {
                 let run = target.perf(topic, &format!("--rate {rate}MB {durations}"));
-                (Sample::of([("p99 ms", run.latencies_ms()[1])]), run.usage)
+                let [p50, p99] = run.latencies_ms();
+                let cpu = run.usage.broker_cpu;
+                let figures = [("p50 ms", p50), ("p99 ms", p99), ("CPU s/GB", cpu)];
+                (Sample::of(figures), run.usage)
             }
             Load::Offered(generator, rate) => generator.run(target, topic, rate),
             Load::Records(rate) => single_records(target, topic, rate, &durations),
             Load::BesideBurst => beside_burst(target, topic),
             Load::BesideColdReads => cold_reads::run(target, topic),
             Load::Backlog => backlog::run(target, topic),
+            Load::Logins(clients) => logins::run(target, clients),
+            Load::Commits => commits::run(target, topic, partitions),
+            Load::Move(megabytes) => moves::run(target, topic, megabytes),
         }
     }
 }
@@ -128,15 +130,14 @@ fn configure(target: &Target, topic: &str, setting: &str) {
 }
 
 fn saturate(target: &Target, topic: &str, batches: Batches) -> (Sample, Usage) {
-    let (listener, flags) = match batches {
-        Batches::Large => (Listener::Plaintext, "--batch-size 16KiB"),
-        Batches::Small => (Listener::Plaintext, "--batch-size 1KiB"),
-        Batches::Tls => (Listener::Tls, "--batch-size 16KiB"),
-        Batches::Zstd => (Listener::Plaintext, "--batch-size 64KiB --compression zstd"),
+    let flags = match batches {
+        Batches::Large => "--batch-size 16KiB",
+        Batches::Small => "--batch-size 1KiB",
+        Batches::Zstd => "--batch-size 4KiB --compression zstd",
     };
-    let flags = format!("{flags} {}", target.saturation_flags(RUN_SECONDS));
+    let flags = format!("{flags} {}", target.saturation_flags());
     let before = device::written_bytes(target.volume());
-    let run = target.perf_on(listener, topic, &flags);
+    let run = target.perf(topic, &flags);
     let rate = device::with_final_sync(run.produced_bytes() / 1e6, run.mb_per_second());
     let written = device::written_bytes(target.volume()) - before;
     let mut figures = vec![("MB/s", rate)];
@@ -179,11 +180,11 @@ fn beside_burst(target: &Target, topic: &str) -> (Sample, Usage) {
     }
     let flags = format!(
         "{LIGHT_LOAD} {}",
-        target.settings.durations(0.0, RUN_SECONDS)
+        target.settings.durations(0.0, target.run_seconds())
     );
     let light = std::thread::scope(|scope| {
         let light = scope.spawn(|| target.perf(topic, &flags));
-        let saturation = target.saturation_flags(RUN_SECONDS);
+        let saturation = target.saturation_flags();
         target.perf(&burst, &format!("--fetchers 0 {saturation}"));
         rustix::fs::sync();
         light.join().expect("the light load runs")

@@ -5,11 +5,14 @@
 mod backlog;
 mod clients;
 mod cold_reads;
+mod commits;
 mod day;
 mod delayed_file;
 mod device;
 mod instructions;
 mod loads;
+mod logins;
+mod moves;
 mod perf;
 mod rates;
 mod restart;
@@ -21,7 +24,7 @@ mod volume;
 
 use self::rows::{Group, Row};
 pub use self::settings::Settings;
-pub use self::table::{COLD, HEADER};
+pub use self::table::COLD;
 use self::table::{Column, Table};
 use self::target::Target;
 
@@ -55,7 +58,7 @@ fn measure_group(settings: &Settings, table: &mut Table, group: &Group) {
             let target = target.expect("a target of each kind");
             target.prepare(all_pids);
             let partitions = settings.scaled(row.partitions);
-            row.load.sample(target, partitions, column)
+            target.warm_sample(|target| row.load.sample(target, partitions, column))
         });
     }
 }

@@ -23,12 +23,12 @@ use trialog_tests::broker::{kafka_jars, root};
 use trialog_tests::tls;
 
 use super::table::Sample;
-use super::target::{Listener, Target};
+use super::target::Target;
 use crate::meter::Usage;
 
 const RECORD_BYTES: usize = 1_000;
-const WARM_UP_SECONDS: f64 = 3.0;
-const RUN_SECONDS: f64 = 8.0;
+const WARM_UP_SECONDS: f64 = 2.0;
+const RUN_SECONDS: f64 = 6.0;
 /// The first run of a load's process, which is not measured.
 const FIRST_RUN: Duration = Duration::from_secs(30);
 
@@ -90,7 +90,7 @@ impl Generator {
 fn perf(target: &Target, topic: &str, rate: u32) -> Outcome {
     let durations = target.settings.durations(WARM_UP_SECONDS, RUN_SECONDS);
     let flags = format!("--compression zstd --rate {rate}MB {durations}");
-    let run = target.perf_on(Listener::Tls, topic, &flags);
+    let run = target.perf(topic, &flags);
     Outcome {
         mb_per_second: run.mb_per_second(),
         latencies_ms: run.latencies_ms(),

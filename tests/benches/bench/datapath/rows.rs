@@ -12,7 +12,7 @@ pub struct Group {
     pub name: &'static str,
     pub nodes: usize,
     pub disk: Disk,
-    /// The listener through which the nodes replicate, and are warmed up.
+    /// The listener of the load, and of the replication.
     pub listener: Listener,
     pub rows: &'static [Row],
 }
@@ -37,21 +37,26 @@ pub const GROUPS: &[Group] = &[
         nodes: 3,
         disk: Disk::Local,
         listener: Listener::Tls,
+        // The high rates come first, because they finish Kafka's warm-up sooner.
         rows: &[
-            offered(Java, 1),
-            offered(Java, 4),
-            offered(Java, 16),
-            offered(Java, 32),
+            row(100, LARGE, BOTH),
             offered(Java, 64),
-            offered(Librdkafka, 1),
-            offered(Librdkafka, 4),
-            offered(Librdkafka, 16),
-            offered(Librdkafka, 32),
+            offered(Java, 32),
+            offered(Java, 16),
+            offered(Java, 4),
+            offered(Java, 1),
             offered(Librdkafka, 64),
-            offered(Perf, 1),
-            offered(Perf, 4),
-            offered(Perf, 16),
+            offered(Librdkafka, 32),
+            offered(Librdkafka, 16),
+            offered(Librdkafka, 4),
+            offered(Librdkafka, 1),
             offered(Perf, 32),
+            offered(Perf, 16),
+            offered(Perf, 4),
+            offered(Perf, 1),
+            row(100, Load::Records(190), BOTH),
+            row(12, Load::Move(1_000), BOTH),
+            row(500, Load::Move(10), BOTH),
         ],
     },
     Group {
@@ -61,21 +66,15 @@ pub const GROUPS: &[Group] = &[
         listener: Listener::Plaintext,
         rows: &[
             row(100, LARGE, ALL),
-            row(
-                1_000,
-                Load::Saturating(Batches::Small),
-                &[Trialog, Kafka, TrialogWithoutSyncs],
-            ),
-            row(100, Load::Saturating(Batches::Tls), ALONE),
-            row(100, Load::Saturating(Batches::Zstd), ALONE),
-            row(100, Load::JavaProducer, BOTH),
-            row(100, Load::Kcat, BOTH),
-            row(100, Load::Megabytes(30), BOTH),
+            row(1_000, Load::Saturating(Batches::Small), BOTH),
+            row(100, Load::Saturating(Batches::Zstd), BOTH),
+            row(100, Load::Megabytes(100), BOTH),
             row(12, Load::Backlog, BOTH),
-            Row {
-                presence: Presence::OnRequest,
-                ..row(1, Load::BesideColdReads, BOTH)
-            },
+            row(1, Load::Logins(50), BOTH),
+            row(1, Load::Logins(1), BOTH),
+            row(1_000, Load::Commits, BOTH),
+            row(10, Load::Commits, BOTH),
+            on_request(1, Load::BesideColdReads, BOTH),
         ],
     },
     Group {
@@ -85,10 +84,9 @@ pub const GROUPS: &[Group] = &[
         listener: Listener::Plaintext,
         rows: &[
             row(12, LARGE, BOTH),
-            row(1_000, LARGE, ALL),
+            row(1_000, LARGE, BOTH),
             row(100, Load::IdempotentKcat, BOTH),
-            row(1_000, Load::Megabytes(30), BOTH),
-            row(1, Load::BesideBurst, BOTH),
+            on_request(1, Load::BesideBurst, BOTH),
         ],
     },
     Group {
@@ -104,22 +102,8 @@ pub const GROUPS: &[Group] = &[
         disk: Disk::Slow,
         listener: Listener::Plaintext,
         rows: &[
-            row(1_000, LARGE, ALONE),
-            Row {
-                presence: Presence::OnRequest,
-                ..row(1_000, Load::Megabytes(30), ALONE)
-            },
-        ],
-    },
-    Group {
-        name: "3, local",
-        nodes: 3,
-        disk: Disk::Local,
-        listener: Listener::Plaintext,
-        rows: &[
-            row(100, LARGE, BOTH),
-            row(100, Load::Records(190), BOTH),
-            row(100, Load::Records(1_900), BOTH),
+            on_request(1_000, LARGE, ALONE),
+            on_request(1_000, Load::Megabytes(30), ALONE),
         ],
     },
     Group {
@@ -127,7 +111,7 @@ pub const GROUPS: &[Group] = &[
         nodes: 3,
         disk: Disk::Slow,
         listener: Listener::Plaintext,
-        rows: &[row(100, Load::Records(190), ALONE)],
+        rows: &[on_request(100, Load::Records(190), ALONE)],
     },
 ];
 
@@ -141,6 +125,13 @@ const fn row(partitions: u64, load: Load, columns: &'static [Column]) -> Row {
         load,
         columns,
         presence: Presence::Always,
+    }
+}
+
+const fn on_request(partitions: u64, load: Load, columns: &'static [Column]) -> Row {
+    Row {
+        presence: Presence::OnRequest,
+        ..row(partitions, load, columns)
     }
 }
 

@@ -9,8 +9,9 @@ use super::table::Column;
 #[derive(clap::Args)]
 #[command(next_help_heading = "Options of the part datapath (--size and --time also of transfer)")]
 pub struct Settings {
-    /// Only the rows whose first two cells contain this, such as "3, slow" or "local | 16 KiB".
-    /// Repeatable. The rows "cold reads" and "instructions" run only if they are named.
+    /// Only the rows whose first two cells contain this, such as "3, TLS" or "local | 16 KiB".
+    /// Repeatable. The rows "burst", "cold reads", "production day" and "instructions", and those
+    /// of the slow disk, run only if a part of their load is named.
     #[arg(long = "row")]
     rows: Vec<String>,
     /// Each figure is the median of so many runs.

@@ -7,7 +7,7 @@ use trialog_tests::broker::Kind;
 use super::settings::Settings;
 use crate::generator::quantile;
 
-pub const HEADER: &str =
+const HEADER: &str =
     "| Nodes, disk | Load | Figure | Trialog | Kafka | Kafka with syncs | Trialog without |";
 /// Follows a figure of a JVM that was still compiling.
 pub const COLD: &str = "†";
@@ -22,7 +22,7 @@ pub enum Column {
 }
 
 /// The result of one run.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Sample {
     /// Each with the text of its line. NaN if it does not apply to this broker.
     pub figures: Vec<(String, f64)>,
@@ -83,7 +83,9 @@ impl Table<'_> {
             for _ in 0..settings.runs() {
                 for &column in columns.iter().filter(|it| settings.has_column(**it)) {
                     eprintln!("{:4} s: {label}: {column:?}", settings.elapsed().as_secs());
-                    samples[column as usize].push(run(column));
+                    let sample = run(column);
+                    eprintln!("        {sample:.2?}");
+                    samples[column as usize].push(sample);
                 }
             }
         }));
@@ -125,7 +127,7 @@ fn cell(samples: &[Sample], name: &str, ours: f64) -> String {
     let [min, median, max] = [0.0, 0.5, 1.0].map(|part| quantile(&figures, part));
     let digits = usize::from(median < 10.0) + usize::from(median < 2.0);
     let is_cold = samples.iter().any(|sample| sample.is_cold);
-    let wins = if name == "MB/s" {
+    let wins = if name.ends_with("/s") {
         median > ours
     } else {
         median < ours

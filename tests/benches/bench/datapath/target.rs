@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::fs::{self, DirEntry, File};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use trialog_tests::broker::{Broker, Kind, Setup, free_address};
@@ -14,9 +14,11 @@ use trialog_tests::tls;
 use trialog_tests::wait::Wait;
 
 use super::loads::Load;
+use super::logins;
 use super::perf::{Run, TOUCH};
 use super::rows::Group;
 use super::settings::Settings;
+use super::table::Sample;
 use super::volume::{self, Disk, Volume, Volumes};
 use crate::generator::{self, GIB};
 use crate::meter::{self, Meter};
@@ -25,8 +27,9 @@ use crate::replicas::DEFAULTS;
 /// Smaller segments stay cached, or the next append to each would first read its last page.
 const EVICTED_BYTES_MIN: u64 = 256 << 10;
 
-/// The longest warm-up of Kafka.
+/// The longest warm-up of Kafka, and that on a disk whose limit decides the result.
 const WARM_UP_SECONDS_MAX: f64 = 600.0;
+const LIMITED_WARM_UP_SECONDS_MAX: f64 = 60.0;
 
 pub struct Target<'a> {
     pub settings: &'a Settings,
@@ -40,6 +43,10 @@ pub struct Target<'a> {
     idle_pids: Vec<u32>,
     /// The first node's listener with TLS.
     tls_address: String,
+    /// A single node's listener with TLS and SCRAM.
+    scram_address: String,
+    /// The time that is left for warming up.
+    warm_up_left: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,6 +86,8 @@ impl Target<'_> {
             directories: Vec::new(),
             idle_pids: Vec::new(),
             tls_address: free_address(),
+            scram_address: free_address(),
+            warm_up_left: Duration::ZERO,
         })
     }
 
@@ -98,6 +107,10 @@ impl Target<'_> {
         &self.tls_address
     }
 
+    pub fn scram_address(&self) -> &str {
+        &self.scram_address
+    }
+
     /// The volume of the first node's logs.
     pub fn volume(&self) -> &Path {
         self.volumes.logs[0].path()
@@ -111,17 +124,22 @@ impl Target<'_> {
         Meter::start(&self.brokers(), &self.idle_pids)
     }
 
+    /// The duration of a run. A limited disk needs longer, or the cache would take much of the load.
+    pub fn run_seconds(&self) -> f64 {
+        if self.is_local() { 10.0 } else { 20.0 }
+    }
+
     /// A run writes at most what a limited disk takes in its time, or Kafka's final sync would take minutes.
-    pub fn bytes_max(&self, seconds: f64) -> u64 {
-        let seconds = self.settings.duration(seconds).as_secs_f64();
+    pub fn bytes_max(&self) -> u64 {
+        let seconds = self.settings.duration(self.run_seconds()).as_secs_f64();
         let limit = (seconds * 1e6) as u64 * volume::MB_PER_SECOND;
         if self.is_local() { 1 << 40 } else { limit }
     }
 
     /// The flags of `trialog perf` that end a saturating run.
-    pub fn saturation_flags(&self, seconds: f64) -> String {
-        let durations = self.settings.durations(0.0, seconds);
-        format!("{durations} --size {}", self.bytes_max(seconds))
+    pub fn saturation_flags(&self) -> String {
+        let durations = self.settings.durations(0.0, self.run_seconds());
+        format!("{durations} --size {}", self.bytes_max())
     }
 
     /// Starts the nodes, also if an earlier row has crashed one. `all_pids` are those of both targets.
@@ -139,11 +157,27 @@ impl Target<'_> {
         }
     }
 
+    /// A row may use code that the warm-up has not, so a cold run counts as more of the warm-up, and
+    /// is repeated until that time is used up.
+    pub fn warm_sample(&mut self, run: impl Fn(&Target) -> Sample) -> Sample {
+        loop {
+            let started = Instant::now();
+            let sample = run(self);
+            if !sample.is_cold || self.warm_up_left.is_zero() {
+                return sample;
+            }
+            self.warm_up_left = self.warm_up_left.saturating_sub(started.elapsed());
+        }
+    }
+
     /// A topic with this many partitions, each of which has been written.
     pub fn create_topic(&self, partitions: u64) -> String {
+        self.create_topic_with(partitions, self.group.nodes)
+    }
+
+    pub fn create_topic_with(&self, partitions: u64, replicas: usize) -> String {
         let flags = format!(
-            "--keep-topic -p {partitions} -r {} --batch-size 1KiB --fetchers 0 {TOUCH}",
-            self.group.nodes
+            "--keep-topic -p {partitions} -r {replicas} --batch-size 1KiB --fetchers 0 {TOUCH}"
         );
         Run::new(&self.brokers(), &[], &flags, self.settings.timeout(90.0)).topic()
     }
@@ -155,14 +189,17 @@ impl Target<'_> {
             .until("the logs are deleted", || self.logs(topic).next().is_none());
     }
 
-    pub fn perf(&self, topic: &str, flags: &str) -> Run {
-        self.perf_on(Listener::Plaintext, topic, flags)
+    /// Writes so many MB, and syncs them.
+    pub fn fill(&self, topic: &str, megabytes: u64) {
+        let flags = format!("--fetchers 0 --warm-up 0s --duration 1h --size {megabytes}MB");
+        self.perf(topic, &flags);
+        rustix::fs::sync();
     }
 
-    pub fn perf_on(&self, listener: Listener, topic: &str, flags: &str) -> Run {
+    pub fn perf(&self, topic: &str, flags: &str) -> Run {
         let mut flags = format!("--existing-topic {topic} {flags}");
         let mut address = self.bootstrap();
-        if listener == Listener::Tls {
+        if self.group.listener == Listener::Tls {
             address.clone_from(&self.tls_address);
             flags += " -X security.protocol=SSL";
             flags.extend(
@@ -247,6 +284,7 @@ impl Target<'_> {
                 home.path(),
                 self.directories[0].path(),
             ));
+            setup = with_scram(setup, &self.scram_address);
             setup.format();
             if let Some(journal) = self.volumes.journal.as_ref().map(new_directory) {
                 setup = setup.with("trialog.journal.dir", &journal.path().to_string_lossy());
@@ -272,7 +310,7 @@ impl Target<'_> {
     fn warm_up(&mut self) {
         let seconds = match self.kind {
             Kind::Trialog => 0.5,
-            Kind::Kafka => 15.0,
+            Kind::Kafka => 10.0,
         };
         let mut loads = vec!["--batches-per-request 2", "--rate 1MB", "--rate 4MB", ""];
         let mut rows = self.group.rows.iter();
@@ -281,11 +319,16 @@ impl Target<'_> {
         }
         let topic = self.create_topic(self.settings.scaled(100));
         let durations = self.settings.durations(0.0, seconds);
-        let deadline = Instant::now() + self.settings.duration(WARM_UP_SECONDS_MAX);
+        let seconds_max = if self.is_local() {
+            WARM_UP_SECONDS_MAX
+        } else {
+            LIMITED_WARM_UP_SECONDS_MAX
+        };
+        let deadline = Instant::now() + self.settings.duration(seconds_max);
         let mut warm_runs = 0;
         for flags in loads.iter().cycle() {
             let flags = format!("--batch-size 1KiB --record-size 250 {flags} {durations}");
-            let run = self.perf_on(self.group.listener, &topic, &flags);
+            let run = self.perf(&topic, &flags);
             warm_runs = if run.usage.is_cold() {
                 0
             } else {
@@ -296,7 +339,17 @@ impl Target<'_> {
             }
         }
         self.delete_topic(&topic);
+        self.warm_up_left = deadline.saturating_duration_since(Instant::now());
     }
+}
+
+fn with_scram(setup: Setup, address: &str) -> Setup {
+    let jaas = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
+    setup
+        .with_listener("LOGIN", "SASL_SSL", address)
+        .with("sasl.enabled.mechanisms", logins::MECHANISM)
+        .with("listener.name.login.scram-sha-256.sasl.jaas.config", jaas)
+        .with_scram(logins::CREDENTIAL)
 }
 
 fn list(directory: PathBuf) -> impl Iterator<Item = DirEntry> {
