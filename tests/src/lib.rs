@@ -36,6 +36,7 @@ pub mod ledger;
 pub mod links;
 #[cfg(feature = "processes")]
 pub mod load;
+pub mod log_events;
 #[cfg(feature = "processes")]
 pub mod loop_device;
 pub mod memory_disk;

@@ -38,6 +38,7 @@ impl Keys {
         let mut fetch = move || {
             let keys = fetch_keys(&http, &url)?;
             if keys.is_empty() && !was_empty {
+                // Logged by the node, when none of the keys for tokens is usable.
                 tracing::warn!(
                     event = "jwks_empty",
                     "Every token is rejected: {} has no RSA, P-256, P-384 or Ed25519 key for signatures.",
@@ -125,6 +126,7 @@ fn keep_current(
             Ok(fetched) => (*lock(keys), is_failing) = (Arc::new(fetched), false),
             Err(why) if !std::mem::replace(&mut is_failing, true) => {
                 let why = String::from(why);
+                // Logged by the node, when it cannot refresh the keys for tokens.
                 tracing::warn!(
                     event = "jwks_failed",
                     "The previous keys stay in use: {why}."

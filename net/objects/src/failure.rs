@@ -50,6 +50,7 @@ impl FailureLog {
         if !is_routine
             && (tracing::enabled!(tracing::Level::DEBUG) || self.allows(operation, cause))
         {
+            // Logged by the broker, with the [cause](tiered-storage.md#when-the-store-is-down).
             tracing::warn!(
                 event = "object_request_failed",
                 operation,

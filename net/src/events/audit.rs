@@ -68,6 +68,8 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
         } => {
             let [value, previous] =
                 [value, previous].map(|text| Some(shown(property, text.as_ref()?)));
+            // Logged by the active controller. `kind` is `topic`, `broker`, `group` or `client-metrics`, and `resource` is empty for
+            // all brokers.
             audit!(by, "config_changed", kind, resource = shorten(resource),
                 property = shorten(property), value, previous; "Changed a property.");
         }
@@ -76,10 +78,12 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             mechanism,
             is_replacement,
         } => {
+            // Logged by the active controller. `name` is the SCRAM user, and `replaced` is true if a password was overwritten.
             audit!(by, "credential_set", name = shorten(name), mechanism = mechanism.name(),
                 replaced = is_replacement; "Set a user's password.");
         }
         AdminChange::CredentialDeleted { name, mechanism } => {
+            // Logged by the active controller.
             audit!(by, "credential_deleted", name = shorten(name), mechanism = mechanism.name();
                 "Deleted a user's password.");
         }
@@ -93,6 +97,7 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
                 format!("{kind}={}", name.as_deref().map_or("<default>", shorten))
             });
             let number = |bits: &F64Bits| f64::from_bits(bits.0);
+            // Logged by the active controller.
             audit!(by, "quota_changed", entity, quota = shorten(key), value = value.as_ref().map(number),
                 previous = previous.as_ref().map(number); "Changed a quota.");
         }
@@ -114,10 +119,12 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
                     format!("{name}={}", shown(name, value))
                 })
             });
+            // Logged by the active controller, also for an automatic creation.
             audit!(by, "topic_created", topic = topic.as_str(), topic_id = id.to_string(), partitions,
                 replication_factor, configs; "Created a topic.");
         }
         AdminChange::TopicDeleted { topic, id } => {
+            // Logged by the active controller.
             audit!(by, "topic_deletion_requested", topic = topic.as_str(), topic_id = id.to_string();
                 "Deleted a topic at a client's request.");
         }
@@ -126,10 +133,12 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             partitions,
             previous,
         } => {
+            // Logged by the active controller.
             audit!(by, "partitions_added", topic = topic.as_str(), partitions, previous;
                 "Added partitions to a topic.");
         }
         AdminChange::RecordsDeleted { log, offsets } => {
+            // Logged by the partition leader. `end` is the first offset that stays.
             audit!(limiter, PURGES, (); by, "records_deleted", log, start = offsets.start.0,
                 end = offsets.end.0; "Deleted records at a client's request.");
         }
@@ -139,6 +148,7 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             replicas,
             previous,
         } => {
+            // Logged by the active controller, when a move starts or is cancelled. `replicas` is the target.
             audit!(by, "partition_reassigned", topic = topic.as_str(), partition = partition.0,
                 replicas = numbers(replicas), previous = numbers(previous);
                 "Changed the target replicas of a partition.");
@@ -148,6 +158,7 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             partition,
             path,
         } => {
+            // Logged by the replica, when a move starts or is cancelled.
             audit!(by, "log_dir_assigned", topic = topic.as_str(), partition = partition.0,
                 path = shorten(path); "Changed the target log directory of a replica.");
         }
@@ -158,6 +169,7 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             previous,
             is_unclean,
         } => {
+            // Logged by the active controller, or a read-only leader whose wait is ended.
             audit!(by, "leader_elected", topic = topic.as_str(), partition = partition.0, leader = leader.0,
                 previous = previous.0, unclean = is_unclean; "Elected a leader at a client's request.");
         }
@@ -166,19 +178,24 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             level,
             previous,
         } => {
+            // Logged by the active controller.
             audit!(by, "feature_changed", feature = shorten(name), value = level, previous;
                 "Changed the level of a feature.");
         }
         AdminChange::VoterAdded(node, directory) => {
+            // Logged by the active controller.
             audit!(by, "voter_added", node = node.0, directory_id = directory.to_string(); "Added a voter.");
         }
         AdminChange::VoterRemoved(node, directory) => {
+            // Logged by the active controller.
             audit!(by, "voter_removed", node = node.0, directory_id = directory.to_string(); "Removed a voter.");
         }
         AdminChange::BrokerUnregistered(node) => {
+            // Logged by the active controller.
             audit!(by, "broker_unregistered", node = node.0; "Unregistered a broker.");
         }
         AdminChange::ControllerUnregistered(node) => {
+            // Logged by the active controller.
             audit!(by, "controller_unregistered", node = node.0; "Unregistered a controller.");
         }
         AdminChange::TransactionEnded {
@@ -187,13 +204,16 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             producer,
             is_commit,
         } => {
+            // Logged by the partition leader, for `transaction abort`.
             audit!(by, "transaction_ended", topic = topic.as_str(), partition = partition.0,
                 producer_id = producer.0, committed = is_commit; "Ended a transaction at a client's request.");
         }
         AdminChange::GroupDeleted(group) => {
+            // Logged by the group coordinator.
             audit!(by, "group_deleted", group = shorten(group); "Deleted a group, with its offsets.");
         }
         AdminChange::MemberRemoved { group, member } => {
+            // Logged by the group coordinator.
             audit!(by, "member_removed", group = shorten(group), member = shorten(member);
                 "Removed a group member at a client's request.");
         }
@@ -202,6 +222,8 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             topic,
             offsets,
         } => {
+            // Logged by the group coordinator. `offsets` lists `partition:previous->new`, or `partition:new` for a first offset or a
+            // share group.
             audit!(limiter, RESETS, (group, topic); by, "offsets_reset", group = shorten(group), topic = topic.as_str(),
                 offsets = list(offsets, reset); "Reset the offsets of a group.");
         }
@@ -210,6 +232,7 @@ fn log_change(limiter: &mut Limiter, by: &Requester, change: &AdminChange) {
             topic,
             partitions,
         } => {
+            // Logged by the group coordinator. A share group has no `partitions`.
             audit!(by, "offsets_deleted", group = shorten(group), topic = topic.as_str(),
                 partitions = partitions.as_deref().map(numbers); "Deleted offsets of a group.");
         }
@@ -227,6 +250,7 @@ fn log_acl(by: &Requester, event: &str, acl: &Acl, verb: &str) {
     } else {
         "Literal"
     };
+    // Logged as `acl_created` or `acl_deleted` by the active controller.
     audit!(by, event, permission, principal = shorten(&acl.principal), host = shorten(&acl.host),
         operation = Operation::from_code(acl.operation).map(Operation::name),
         resource_type = ResourceType::from_code(acl.resource_type).map(ResourceType::name),

@@ -18,6 +18,8 @@ pub(super) fn log(limiter: &mut Limiter, event: &BalanceEvent) {
     match event {
         BalanceEvent::Move { topic, step, stage } => {
             let (level, message) = describe(*stage);
+            // Logged by the active controller, for a move of [self-healing](self-healing.md). It is a warning if the target is dead
+            // or full, and otherwise info.
             log!(limiter, MOVES, (topic, step.index); level, "balance_move",
                 topic = topic.as_str(), partition = step.index, from = list(&step.from),
                 to = list(&step.to), reason = step.reason.name(), stage = stage.name(),
@@ -34,6 +36,8 @@ pub(super) fn log(limiter: &mut Limiter, event: &BalanceEvent) {
             } else {
                 Level::Info
             };
+            // Logged by the active controller, when moves meet a new [obstacle](self-healing.md#why-a-move-waits). `topic` and
+            // `partition` are one example. It is a warning for `outage`, `no-target` and `racks`, and otherwise info.
             log!(limiter, CHANGES, (reason, obstacle); level, "balance_waiting", reason, obstacle,
                 partitions = group.partitions, topic = topic.as_str(), partition = group.example.1,
                 "Moves of self-healing wait because {}.", group.obstacle.explanation());

@@ -47,6 +47,8 @@ impl ClusterLog {
                         "A partition has a new leader.",
                     ),
                 };
+                // Logged as `leader_changed` or `leader_lost` by each replica. A change is info, and a loss is a warning with
+                // `leader` -1.
                 log!(limiter, CHANGES, (topic, partition); level, name, topic = topic.as_str(), partition = partition.0,
                     leader = leader.0, previous = previous.0, epoch = epoch.0, "{message}");
             }
@@ -60,6 +62,7 @@ impl ClusterLog {
                     true => ("isr_expanded", "The ISR expanded."),
                     false => ("isr_shrank", "The ISR shrank."),
                 };
+                // Logged as `isr_expanded` or `isr_shrank` by the leader.
                 log!(limiter, CHANGES, (topic, partition); Level::Info, name, topic = topic.as_str(), partition = partition.0,
                     isr = list(isr), previous_isr = list(previous), "{message}");
             }
@@ -68,6 +71,7 @@ impl ClusterLog {
                 partition,
                 leader,
             } => {
+                // Logged by the active controller.
                 log!(
                     Level::Warn,
                     "unclean_election",
@@ -83,6 +87,7 @@ impl ClusterLog {
                 end,
                 awaited,
             } => {
+                // Logged by a restarted leader whose [wait for another replica](durability.md#one-damaged-broker) has ended.
                 log!(limiter, CHANGES, (topic, partition); Level::Warn, "leader_unverified", topic = topic.as_str(), partition = partition.0,
                     end = end.0, awaited = list(awaited),
                     "Leading after a restart, without having compared the log with another replica. Records are lost only if this disk is damaged.");
@@ -94,6 +99,7 @@ impl ClusterLog {
                 first,
                 last,
             } => {
+                // Logged by a follower that has committed records which its leader lacks.
                 log!(
                     Level::Error,
                     "committed_records_missing",
@@ -126,12 +132,16 @@ impl ClusterLog {
                     }
                     BrokerState::Active | BrokerState::Fenced => self.stopped.remove(broker),
                 };
+                // Logged as `broker_active`, `broker_fenced`, `broker_stopped` or `broker_stopping` by each node. `broker_fenced` is
+                // a warning, and the others are info.
                 log!(limiter, CHANGES, broker; level, name, broker = broker.0, "{message}");
             }
             ClusterEvent::ElectionStarted { epoch } => {
+                // Logged by the candidate.
                 log!(limiter, CHANGES, (); Level::Info, "election_started", epoch = epoch.0, "This node started a controller election.");
             }
             ClusterEvent::ControllerElected { leader, epoch } => {
+                // Logged by each node.
                 log!(limiter, CHANGES, leader; Level::Info, "controller_elected", leader = leader.0, epoch = epoch.0,
                     "Node {leader} is the active controller.");
             }
@@ -141,12 +151,14 @@ impl ClusterLog {
                 reason,
                 duration,
             } => {
+                // Logged by the active controller. The [guide](failover.md#observe-it) explains the fields.
                 log!(limiter, CHANGES, node; Level::Info, "failover", failed_node = node.0, role = role.name(), reason = reason.name(),
                     duration_ms = duration.as_millis() as u64, "Other nodes have taken over from a failed node.");
             }
             ClusterEvent::VotersChanged { voters, offset } => {
                 let voters: Vec<String> = voters.iter().map(ToString::to_string).collect();
                 let voters = voters.join(",");
+                // Logged by each node.
                 log!(
                     Level::Info,
                     "voters_changed",
@@ -156,6 +168,7 @@ impl ClusterLog {
                 );
             }
             ClusterEvent::QuorumUnavailable { seconds, cause } => {
+                // Logged by each node without a controller, every 30 s.
                 log!(
                     warn,
                     "quorum_unavailable",
@@ -180,16 +193,20 @@ impl ClusterLog {
                     .is_none_or(|(at, logged)| level > *logged || now - *at >= PEER_REMINDER)
                 {
                     self.failing.insert(*peer, (now, level));
+                    // Logged by the connecting node, once a minute per peer. It is a warning, but info during a start, after the
+                    // peer's clean stop, and for a single disconnect.
                     log!(limiter, CHANGES, peer; level, "peer_failed", peer = peer.0, address = super::shorten(address),
                         cause = cause.name(), failures, "A connection to another node failed.");
                 }
             }
             ClusterEvent::PeerDenied { peer, api } => {
+                // Logged by a node whose request another node's authorizer denied.
                 log!(limiter, super::DISTINCT, (peer, api); warn, "peer_denied", peer = peer.0, api = api.name(),
                     "Another node denied a request of this node, which will retry. Add this node's principal to super.users on all nodes.");
             }
             ClusterEvent::PeerRecovered { peer } => {
                 if self.failing.remove(peer).is_some() {
+                    // Logged by the connecting node.
                     log!(limiter, CHANGES, peer; Level::Info, "peer_recovered", peer = peer.0, "Reconnected to another node.");
                 }
             }

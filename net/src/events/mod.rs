@@ -1,4 +1,7 @@
-//! Writes the core's events as `tracing` lines. Each has a stable `event` name and its data in fields; `docs/logging.md` lists them.
+//! Writes the core's events as `tracing` lines. Each has a stable `event` name and its data in fields.
+//!
+//! `docs/log-events.md` is generated from the calls that log an event, here and in other modules. A comment before each call says which node
+//! writes the line: "Logged by the leader." If the name is not a literal, the comment gives it: "Logged as `a` or `b` by the leader."
 //!
 //! Text that clients choose goes into string fields, which both log formats escape.
 
@@ -148,14 +151,17 @@ impl EventLog {
             self.end_window_if_over();
         }
         match event {
+            // Logged by the node, when its code takes a rare branch.
             Event::Mark(mark) => trace!(event = "mark", ?mark),
             Event::Traffic { .. } | Event::TrafficFailed { .. } => {}
+            // Logged by the node, for each delay of a [quota](quotas.md).
             Event::Throttled { conn, quota, delay } => debug!(
                 event = "throttled",
                 quota = quota.key(),
                 address = peer(*conn),
                 "Throttled connection {conn} for {delay:?}."
             ),
+            // Logged by the node, for every completed request.
             Event::RequestCompleted(request) => trace!(
                 target: "requests",
                 event = "request",
@@ -174,6 +180,7 @@ impl EventLog {
                 principal,
                 ..
             }) => {
+                // Logged by the node, for a SASL login.
                 debug!(
                     event = "login",
                     address = peer(*conn),
@@ -188,11 +195,13 @@ impl EventLog {
                 reason,
                 ..
             }) => {
+                // Logged by the node.
                 log!(self.limiter, CHANGES, reason; Level::Warn, "login_failed", address = peer(*conn), mechanism = mechanism.map(|used| used.name()),
                     reason = shorten(reason), "Rejected a SASL login.");
             }
             Event::Denied(denial) => {
                 let (user, operation) = (shorten(&denial.user), denial.operation.name());
+                // Logged by the node that denied a request.
                 log!(self.limiter, CHANGES, (user, operation, shorten(&denial.resource)); Level::Info, "authorization_denied", user,
                     address = denial.address.as_str(), api = denial.api.name(), operation, resource_type = denial.resource_type.name(),
                     resource = shorten(&denial.resource), "Denied a request: the ACLs do not allow the operation.");
@@ -209,6 +218,7 @@ impl EventLog {
                 resource,
                 property,
             } => {
+                // Logged by each node.
                 log!(self.limiter, CHANGES, (kind, property); Level::Warn, "property_ignored", kind, resource = shorten(resource),
                     property = shorten(property), "A dynamic property is stored, but has no effect in this release.");
             }
@@ -217,6 +227,7 @@ impl EventLog {
                 if let Some(set_level) = SET_LEVEL.get() {
                     set_level(level);
                 }
+                // Logged by the node.
                 warn!(
                     event = "log_level_changed",
                     setting = level,
@@ -225,6 +236,7 @@ impl EventLog {
             }
             Event::Ready { partitions } => {
                 self.cluster.is_ready = true;
+                // Logged by the node.
                 info!(
                     event = "ready",
                     partitions,
@@ -234,6 +246,7 @@ impl EventLog {
             }
             Event::Stopping => {
                 self.cluster.is_stopping = true;
+                // Logged by the node.
                 info!(
                     event = "stopping",
                     "Stopping: completing in-flight requests and syncing the logs."
@@ -248,6 +261,7 @@ impl EventLog {
                 end,
                 recovered,
             } => {
+                // Logged by the replica.
                 debug!(
                     event = "log_opened",
                     log,
@@ -257,6 +271,7 @@ impl EventLog {
                     "Opened a log."
                 );
             }
+            // Logged by the replica, during crash recovery.
             Event::TailTruncated { log, end, bytes } => warn!(
                 event = "log_truncated",
                 log,
@@ -271,6 +286,7 @@ impl EventLog {
                 bytes_after,
                 duration,
             }) => {
+                // Logged by the replica.
                 log!(self.limiter, CHANGES, log; Level::Info, "log_cleaned", log, end = end.0, bytes_before, bytes_after,
                     duration_ms = duration.as_millis() as u64, "Compacted a log.");
             }
@@ -279,6 +295,7 @@ impl EventLog {
                 message,
                 retry,
             }) => {
+                // Logged by the replica.
                 log!(self.limiter, CHANGES, log; Level::Error, "cleaning_failed", log, retry_ms = retry.as_millis() as u64,
                     "Partition {log} cannot be compacted, and grows until a retry succeeds: {}", one_line(message));
             }
@@ -286,29 +303,37 @@ impl EventLog {
                 let log = change.log();
                 match change {
                     StorageEvent::RepairStarted { .. } => {
+                        // Logged by a corrupt replica, before its [repair](log-directories.md#repair-of-corrupt-replicas).
                         warn!(event = "repair_started", log, "{change}")
                     }
                     StorageEvent::Repaired { .. } => {
+                        // Logged by the replica, after its repair.
                         warn!(event = "replica_repaired", log, "{change}")
                     }
                     StorageEvent::MoveStarted { .. } => {
+                        // Logged by the replica, before a [move between log directories](log-directories.md#move-a-replica).
                         info!(event = "log_move_started", log, "{change}")
                     }
+                    // Logged by the replica.
                     StorageEvent::Moved { .. } => info!(event = "log_moved", log, "{change}"),
                     StorageEvent::MoveAbandoned { failure: None, .. } => {
+                        // Logged by the replica.
                         info!(event = "log_move_cancelled", log, "{change}")
                     }
                     StorageEvent::MoveAbandoned { .. } => {
+                        // Logged by the replica.
                         error!(event = "log_move_failed", log, "{change}")
                     }
                 }
             }
+            // Logged by the replica.
             Event::PartitionOffline { log, message } => error!(
                 event = "partition_offline",
                 log,
                 "Partition {log} is offline: {}",
                 one_line(message)
             ),
+            // Logged by the node.
             Event::DirectoryFailed { path, message } => error!(
                 event = "directory_failed",
                 path,
@@ -321,11 +346,14 @@ impl EventLog {
                 client,
             } => {
                 let client = client.as_deref();
+                // Logged by the node that rejected a new id or topic at a
+                // [limit](memory.md#limits-on-producer-ids-transactional-ids-and-groups).
                 log!(self.limiter, Quota { per_subject: 3, total: 15 }, property; Level::Warn, "limit_reached", property, resource = shorten(resource),
                     user = client.map(|client| shorten(&client.user)), address = client.map(|client| client.address.as_str()),
                     client_id = client.map(|client| shorten(&client.client_id)),
                     "Rejected a new producer id, transactional id, group, member, offset, topic or partition. Stop the client that keeps creating them, or raise the property or the memory.");
             }
+            // Logged by the node, for a [stalled disk](operations.md#stalled-disk).
             Event::DirectoryStalled {
                 path,
                 operation,
@@ -337,6 +365,7 @@ impl EventLog {
                 duration_ms,
                 "Log directory {path} has stalled: no {operation} has completed for {duration_ms} ms. Other replicas take over where they can. Check whether its file system is frozen or its device hangs."
             ),
+            // Logged by the node, when a stall ends.
             Event::DirectoryResumed { path } => info!(
                 event = "directory_resumed",
                 path, "Log directory {path} completes writes again."
@@ -346,6 +375,7 @@ impl EventLog {
                 message,
             } => debug!(event = "message", "{}", one_line(message)),
             Event::Note { level, message } => {
+                // Logged by the node, for everything else.
                 log!(self.limiter, DISTINCT, message; *level, "message", "{}", one_line(message));
             }
         }
@@ -354,6 +384,10 @@ impl EventLog {
     /// Logs a warning about a connection, within the limit for its kind.
     pub fn warn(&mut self, kind: ConnectionWarning, line: Arguments<'_>) {
         self.end_window_if_over();
+        // Logged as `accept_failed`, `client_stalled`, `connect_failed`, `connection_limit`, `frame_too_large`, `frame_too_slow`,
+        // `not_authenticated`, `request_malformed`, `request_unsupported`, `response_dropped`, `spill_failed`,
+        // `tls_certificate_expired`, `tls_certificate_rejected`, `tls_plaintext`, `tls_protocol_error` or `tls_timeout` by the node,
+        // for a connection. See also the [TLS errors](tls.md#errors).
         log!(self.limiter, CONNECTIONS, (); Level::Warn, kind.name(), "{}", one_line(&line.to_string()));
     }
 
@@ -361,14 +395,17 @@ impl EventLog {
         match event {
             ShareEvent::Records(..) => {}
             ShareEvent::Loaded { group, log, start } => {
+                // Logged by the partition leader.
                 log!(self.limiter, CHANGES, group; Level::Info, "share_partition_loaded", group = shorten(group), log, start,
                     "Loaded the delivery state of a share group.");
             }
             ShareEvent::StateUnavailable { group, log, error } => {
+                // Logged by the partition leader.
                 log!(self.limiter, Quota { per_subject: 3, total: 15 }, group; Level::Warn, "share_state_unavailable", group = shorten(group), log,
                     error = error.to_string(), "Cannot read or write the delivery state of a share group. Check the topic __share_group_state.");
             }
             ShareEvent::DeadLettersBlocked { group, log, reason } => {
+                // Logged by the partition leader that cannot write [dead letters](share-groups.md#dead-letters).
                 log!(self.limiter, Quota { per_subject: 3, total: 15 }, group; Level::Warn, "dead_letters_blocked", group = shorten(group), log,
                     "Cannot write dead letters, so their records are kept and hold the group back: {}", one_line(reason));
             }
@@ -379,6 +416,8 @@ impl EventLog {
                 count,
                 reason,
             } => {
+                // Logged by the partition leader that cannot write to the [default dead-letter
+                // topic](share-groups.md#the-default-topic).
                 log!(self.limiter, Quota { per_subject: 3, total: 15 }, group; Level::Warn, "dead_letters_skipped", group = shorten(group), log, first, count,
                     "Records have used up their delivery attempts, and are skipped without dead letters: {}", one_line(reason));
             }
@@ -392,6 +431,7 @@ impl EventLog {
                 reason,
                 member,
             } => {
+                // Logged by the group coordinator, with `member` if one caused it.
                 log!(self.limiter, CHANGES, group; Level::Info, "rebalance_started", group, generation, reason = reason.name(),
                     member = member.as_deref().map(shorten), "A group is rebalancing.");
             }
@@ -399,6 +439,7 @@ impl EventLog {
                 generation,
                 members,
             } => {
+                // Logged by the group coordinator.
                 log!(self.limiter, CHANGES, group; Level::Info, "rebalance_completed", group, generation, members, "A group has rebalanced.");
             }
             GroupEvent::MemberEvicted { member, reason } => {
@@ -410,6 +451,7 @@ impl EventLog {
                         "did not follow a rebalance within its max.poll.interval.ms"
                     }
                 };
+                // Logged by the group coordinator.
                 log!(self.limiter, CHANGES, group; Level::Warn, "member_evicted", group, member = shorten(member), reason = reason.name(),
                     "Removed a group member that {cause}.");
             }
@@ -475,6 +517,7 @@ impl EventLog {
             | CloseWhy::NotReady
             | CloseWhy::DiskStalled
             | CloseWhy::Done => {
+                // Logged by the node, if no warning reports the close.
                 debug!(event = "connection_closed", ?why, "Closed connection {conn} with {peer}.");
             }
         }
@@ -489,6 +532,7 @@ impl EventLog {
     /// A summary has the level of the lines that it stands for, so a filter that would have shown them shows it too.
     fn end_window(&mut self) {
         for (name, count, level) in self.limiter.reset() {
+            // Logged by the node, for lines that a [limit on repeats](logging.md#repeats) has dropped.
             log!(
                 level,
                 "suppressed",

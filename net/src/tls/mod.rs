@@ -162,6 +162,7 @@ fn watch_stores(contexts: Vec<(String, Weak<Context>)>) -> io::Result<()> {
                 };
                 let result = context.reload();
                 match &result {
+                    // Logged by the node.
                     Reload::Replaced => info!(
                         event = "tls_reloaded",
                         listener,
@@ -169,6 +170,7 @@ fn watch_stores(contexts: Vec<(String, Weak<Context>)>) -> io::Result<()> {
                         "Reloaded the TLS stores."
                     ),
                     Reload::Rejected(error) if result != *previous => {
+                        // Logged by the node.
                         warn!(
                             event = "tls_reload_failed",
                             listener, "The previous TLS stores stay in use: {error}."

@@ -10,7 +10,7 @@ use trialog_base::config::dynamic::RATES;
 use trialog_sim::Invariant;
 use trialog_sim::exemptions::Exemption;
 use trialog_tests::broker::root;
-use trialog_tests::{fresh, reference};
+use trialog_tests::{fresh, log_events, reference};
 
 fn read(path: impl AsRef<Path>) -> String {
     let path = root().join(path);
@@ -25,8 +25,8 @@ fn pages() -> Vec<PathBuf> {
         .collect()
 }
 
-/// The lines of all Rust files under `directory`, without comment lines and test modules.
-fn source(directory: impl AsRef<Path>) -> String {
+/// The lines of all Rust files under `directory`, without test modules.
+fn commented_source(directory: impl AsRef<Path>) -> String {
     let mut text = String::new();
     for entry in fs::read_dir(root().join(directory)).expect("a source directory") {
         let path = entry.expect("an entry").path();
@@ -34,15 +34,25 @@ fn source(directory: impl AsRef<Path>) -> String {
             continue;
         }
         if path.is_dir() {
-            text += &source(&path);
+            text += &commented_source(&path);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let file = read(&path);
             let lines = file.lines().take_while(|line| *line != "mod tests {");
-            let code = lines.filter(|line| !line.trim_start().starts_with("//"));
-            text.extend(code.flat_map(|line| [line, "\n"]));
+            text.extend(lines.flat_map(|line| [line, "\n"]));
         }
     }
     text
+}
+
+/// The same without comment lines.
+fn source(directory: &str) -> String {
+    let text = commented_source(directory);
+    let code = text.lines().filter(|line| !line.trim().starts_with("//"));
+    String::from_iter(code.flat_map(|line| [line, "\n"]))
+}
+
+fn log_calls() -> Vec<log_events::Call> {
+    log_events::calls(&(commented_source("net") + &commented_source("bin")))
 }
 
 /// The string literals that follow `prefix` and consist of lowercase letters and `separator`.
@@ -102,6 +112,7 @@ fn generated_pages_are_current() {
         ("docs/apis.md", reference::apis()),
         ("docs/extensions.md", reference::extensions()),
         ("docs/invariants.md", invariants()),
+        ("docs/log-events.md", log_events::reference(log_calls())),
         ("docs/metrics.md", trialog_tests::metrics::reference()),
         ("docs/properties.md", reference::properties()),
     ] {
@@ -129,23 +140,19 @@ fn every_broker_property_is_documented() {
 }
 
 #[test]
-fn the_documented_log_events_are_those_of_the_code() {
+fn every_log_event_is_described() {
     let (events, all) = (source("net/src/events"), source("net") + &source("bin"));
     // In that module, every literal of this form names an event or a log target.
     let mut logged = &literals(&events, "", '_') - &literals(&events, "target: ", '_');
     logged.extend(literals(&all, "event = ", '_'));
 
-    let page = read("docs/logging.md");
-    let tables = page.split("| `event` |").skip(1);
-    let rows = tables.flat_map(|table| table.lines().skip(2).take_while(|row| !row.is_empty()));
-    let first_cells = rows.filter_map(|row| row.split('|').nth(1));
-    let documented: BTreeSet<&str> = first_cells
-        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
-        .collect();
-    let (missing, obsolete) = (&logged - &documented, &documented - &logged);
+    let calls = log_calls();
+    let names = calls.iter().flat_map(|call| &call.names);
+    let described = BTreeSet::from_iter(names.map(String::as_str));
+    let (missing, obsolete) = (&logged - &described, &described - &logged);
     assert!(
         missing.is_empty() && obsolete.is_empty(),
-        "docs/logging.md lacks {missing:?}, and the code lacks {obsolete:?}"
+        "no comment `// Logged by` describes {missing:?}, and the code lacks {obsolete:?}"
     );
 }
 
