@@ -63,8 +63,13 @@ pub fn previous_release() -> PathBuf {
 
 /// A Java program of Apache Kafka's jars.
 pub fn java(class: &str) -> Command {
+    java_with(&[], class)
+}
+
+/// The same with further options for the JVM.
+pub(crate) fn java_with(options: &[String], class: &str) -> Command {
     let mut command = Command::new("java");
-    command.args([
+    command.args(options).args([
         "-Xmx256m",
         "-XX:+UseSerialGC",
         "-XX:TieredStopAtLevel=1",
@@ -81,10 +86,23 @@ pub fn java(class: &str) -> Command {
     command
 }
 
+/// JVM options with which a program saves its parsed classes at its first exit. Later starts of a broker or of its format
+/// tool then need about half the CPU time. The other tools gain little.
+pub(crate) fn class_archive(program: &str) -> [String; 3] {
+    let executable = std::env::current_exe().expect("the test executable");
+    let archive = executable.with_file_name(format!("{program}.jsa"));
+    [
+        format!("-XX:SharedArchiveFile={}", archive.display()),
+        "-XX:+AutoCreateSharedArchive".to_owned(),
+        "-Xlog:disable".to_owned(),
+    ]
+}
+
+/// The directory is last, because a class archive allows none before its jars.
 pub(crate) fn class_path() -> String {
     format!(
-        "{}:{}/*",
-        root().join("tests/kafka").display(),
-        kafka_jars().display()
+        "{}/*:{}",
+        kafka_jars().display(),
+        root().join("tests/kafka").display()
     )
 }
