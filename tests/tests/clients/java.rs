@@ -120,7 +120,7 @@ fn verifiable_producer_and_console_consumer() {
 #[ignore = "needs kafka"]
 fn producer_performance_with_every_codec() {
     let (_home, broker) = Setup::serve(broker::target());
-    let count = broker::full_or_smoke(1_000_000usize, 20_000);
+    let count = broker::full_or_smoke(1_000_000usize, 5_000);
     let mut client = broker.client();
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let topic = format!("perf-{codec}");

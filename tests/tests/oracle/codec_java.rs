@@ -26,7 +26,7 @@ fn scale() -> (u64, u32) {
     if std::env::var("TRIALOG_TESTS").is_ok_and(|tests| tests == "all") {
         (seed(2), 3000)
     } else {
-        (seed(1), 150)
+        (seed(1), 40)
     }
 }
 

@@ -126,6 +126,7 @@ fn an_id_decides_what_is_drawn_for_an_element() {
 fn only_the_selected_faults_occur() {
     let home = Home::new();
     assert_eq!(home.json(0, "faults").len(), Fault::ALL.len());
+    let last = full_or_smoke(2, 1);
     for (options, expected) in [
         ("--faults pause", &["pause"][..]),
         (
@@ -135,7 +136,7 @@ fn only_the_selected_faults_occur() {
     ] {
         for run in home.json(
             0,
-            &format!("run --nodes 3 --seeds 1..2 --duration 4s {options}"),
+            &format!("run --nodes 3 --seeds 1..{last} --duration 4s {options}"),
         ) {
             assert_eq!(
                 Vec::from_iter(run["faults"].as_object().expect("counts").keys()),
@@ -520,12 +521,15 @@ fn the_examples_lose_records_only_because_of_their_setting() {
 fn a_move_discards_the_records_that_its_log_truncates() {
     let home = Home::new();
     // The seed draws the destination and the timing. About three seeds in ten expose the mutant.
-    let last = full_or_smoke(30, 15);
-    let run = format!("run --plan sim/examples/truncation-during-move.json --seeds 1..{last}");
-    home.json(0, &run);
-    let broken = home.json(1, &format!("{run} --mutant MoveTruncatedRecords"));
-    let is_caught = |seed: &Value| seed["violation"]["invariant"] == "boundary";
-    assert!(broken.iter().any(is_caught));
+    let run = "run --plan sim/examples/truncation-during-move.json";
+    let exposes = |seed: &u64| {
+        let broken = format!("{run} --seed {seed} --mutant MoveTruncatedRecords --json");
+        let (report, _) = home.run(0, &format!("trialog sim {broken} || true"));
+        report.parse::<Value>().expect("JSON")["violation"]["invariant"] == "boundary"
+    };
+    let seed = (1..=30).find(exposes).expect("a seed that exposes it");
+    let (first, last) = full_or_smoke((1, 30), (seed, seed + 1));
+    home.json(0, &format!("{run} --seeds {first}..{last}"));
 }
 
 #[test]

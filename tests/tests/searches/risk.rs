@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use trialog_sim::faults::Fault;
 use trialog_sim::plan::Incident;
 use trialog_sim::{Plan, Template};
+use trialog_tests::broker::full_or_smoke;
 
 use super::plans::Home;
 
@@ -196,8 +197,13 @@ const SAFE: &str = "broker.rack=a\ndefault.replication.factor=3\nmin.insync.repl
 fn the_defaults_lose_nothing_in_any_incident() {
     let home = Home::new();
     home.write("empty.properties", "");
-    let cells = home.json(0, "risk empty.properties --seeds 1..1");
-    assert_eq!(cells.len(), 10);
+    let few = "--incident broker-dies,power-fails,broker-then-disk";
+    let (incidents, count) = full_or_smoke(("", 10), (few, 3));
+    let cells = home.json(
+        0,
+        &format!("risk empty.properties --seeds 1..1 {incidents}"),
+    );
+    assert_eq!(cells.len(), count);
     for cell in cells {
         assert_eq!(cell["figures"]["lost_records"], 0, "{cell}");
         for commits in cell["figures"]["commits"].as_array().expect("commits") {

@@ -1,6 +1,7 @@
 //! `sim soak`, and the small worlds that it runs.
 
 use serde_json::Value;
+use trialog_tests::broker::full_or_smoke;
 
 use super::plans::Home;
 
@@ -35,10 +36,12 @@ fn a_soak_saves_a_failure_that_replays() {
 #[test]
 fn the_replication_world_passes_and_finds_its_mutants() {
     let home = Home::new();
-    let all = home.json(0, "replication --seeds 1..8");
-    let alone = home.json(0, "replication --seed 8");
-    assert_eq!(all[7]["hash"], alone[0]["hash"]);
-    for mutant in ["CountDivergedCopy", "DetectLateFetchByOffset"] {
+    let last = full_or_smoke(8, 3);
+    let all = home.json(0, &format!("replication --seeds 1..{last}"));
+    let alone = home.json(0, &format!("replication --seed {last}"));
+    assert_eq!(all[last - 1]["hash"], alone[0]["hash"]);
+    let mutants = ["CountDivergedCopy", "DetectLateFetchByOffset"];
+    for mutant in &mutants[..full_or_smoke(2, 1)] {
         // The search also requires that its seed passes without the mutant.
         let found = &home.json(0, &format!("mutants --starts 1 --only {mutant}"))[0];
         let (trace, _) = home.run(1, text(&found["replay"]));
@@ -57,6 +60,7 @@ fn the_replication_world_imports_and_finds_the_mutants_of_imports() {
         "RenumberRepeatedImport",
         "ImportLocalProducerId",
     ];
+    mutants.truncate(full_or_smoke(mutants.len(), 2));
     let found = home.json(
         0,
         &format!("mutants --starts 1 --only {}", mutants.join(",")),

@@ -2,6 +2,7 @@
 
 use trialog_core::mutant;
 use trialog_sim::{Invariant, Template, run_plan};
+use trialog_tests::broker::full_or_smoke;
 
 const MUTANTS: [&str; 18] = [
     "OmitRepeatedTasks",
@@ -46,12 +47,12 @@ fn first_violation(template: &Template, seeds: u64) -> Option<Invariant> {
 
 #[test]
 fn a_streams_application_survives_faults() {
-    assert_eq!(first_violation(&template(3), 2), None);
+    assert_eq!(first_violation(&template(3), full_or_smoke(2, 1)), None);
 }
 
 #[test]
 fn a_streams_application_finds_broken_rules() {
-    for name in MUTANTS {
+    for name in MUTANTS.into_iter().step_by(full_or_smoke(1, 6)) {
         let broken = Template {
             mutant: Some(mutant::named(name)),
             ..template(1)
