@@ -55,7 +55,7 @@ fn log_calls() -> Vec<log_events::Call> {
     log_events::calls(&(commented_source("net") + &commented_source("bin")))
 }
 
-/// The string literals that follow `prefix` and consist of lowercase letters and `separator`.
+/// The string literals that follow `prefix` and consist of lowercase letters, digits and `separator`.
 fn literals<'a>(source: &'a str, prefix: &str, separator: char) -> BTreeSet<&'a str> {
     let opening = format!("{prefix}\"");
     let starts = source.match_indices(&opening);
@@ -64,7 +64,7 @@ fn literals<'a>(source: &'a str, prefix: &str, separator: char) -> BTreeSet<&'a 
         text.starts_with(|c: char| c.is_ascii_lowercase())
             && text
                 .chars()
-                .all(|c| c.is_ascii_lowercase() || c == separator)
+                .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == separator)
     };
     texts.filter(is_name).collect()
 }

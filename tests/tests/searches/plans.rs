@@ -524,7 +524,7 @@ fn a_move_discards_the_records_that_its_log_truncates() {
     let run = "run --plan sim/examples/truncation-during-move.json";
     let exposes = |seed: &u64| {
         let broken = format!("{run} --seed {seed} --mutant MoveTruncatedRecords --json");
-        let (report, _) = home.run(0, &format!("trialog sim {broken} || true"));
+        let (report, _) = home.run(0, &format!("trialog sim {broken} || test $? = 1"));
         report.parse::<Value>().expect("JSON")["violation"]["invariant"] == "boundary"
     };
     let seed = (1..=30).find(exposes).expect("a seed that exposes it");

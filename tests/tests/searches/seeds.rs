@@ -14,8 +14,12 @@ const FAULTS: usize = 21;
 /// The median seed must commit in at least this percentage of its fault phase, by the least number of
 /// seeds. The median of a few can be a storm's.
 const COMMIT_PERCENT_MIN: [(usize, u64); 2] = [(30, 50), (8, 35)];
-/// So many three-node seeds must exercise every served API. A smaller sweep may miss a few.
+/// Of five or more seeds, the best must commit in this percentage.
+const BEST_COMMIT_PERCENT_MIN: u64 = 50;
+/// So many three-node seeds must exercise every served API.
 const SEEDS_FOR_ALL_APIS: usize = 40;
+/// A smaller sweep may miss so many APIs, which is fewer than any type of group has.
+const UNEXERCISED_APIS_MAX: usize = 1;
 /// A smaller sweep may miss the rarest branches.
 const SEEDS_FOR_ALL_MARKS: usize = 420;
 /// A full sweep adds these three-node seeds. Few default seeds damage files, and fewer remove a closed segment.
@@ -83,7 +87,9 @@ fn unexercised_apis(reports: &[Value]) -> Vec<&'static str> {
 #[test]
 fn seeds_violate_no_invariant() {
     let total: usize = std::env::var("TRIALOG_SWEEP_SEEDS")
-        .map_or(14, |total| total.parse().expect("a number of seeds"));
+        .map_or(full_or_smoke(112, 14), |total| {
+            total.parse().expect("a number of seeds")
+        });
     let (of_five, of_three) = (total / 14, total * 5 / 14);
     let (mut objects, mut failures) = (Vec::new(), Vec::new());
     for (nodes, count) in [
@@ -114,6 +120,11 @@ fn seeds_violate_no_invariant() {
         {
             failures.push(format!("--nodes {nodes}: too few commits: {percents:?}"));
         }
+        if count >= 5 && percents.last().copied().flatten() < Some(BEST_COMMIT_PERCENT_MIN) {
+            failures.push(format!(
+                "--nodes {nodes}: no seed commits much: {percents:?}"
+            ));
+        }
         if nodes == "3" && reports.len() >= SEEDS_FOR_ALL_APIS {
             let apis = unexercised_apis(&reports[..SEEDS_FOR_ALL_APIS]);
             failures.extend(apis.iter().map(|api| format!("never exercised: {api}")));
@@ -123,7 +134,10 @@ fn seeds_violate_no_invariant() {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert_eq!(objects.len(), total);
     let apis = unexercised_apis(&objects);
-    assert!(apis.len() <= 5, "never exercised: {apis:?}");
+    assert!(
+        apis.len() <= UNEXERCISED_APIS_MAX,
+        "never exercised: {apis:?}"
+    );
     if total >= SEEDS_FOR_ALL_MARKS {
         objects.extend(run_damage_seeds());
     }
@@ -182,10 +196,10 @@ fn scenarios_reach_the_marks_that_seeds_do_not() {
 /// Every property gets another value in a full sweep. A small one has only a few property admins.
 fn assert_properties_change(reports: &[Value]) {
     let mut unchanged = trialog_sim::changeable_properties();
-    let unchanged_max = if reports.len() >= SEEDS_FOR_ALL_MARKS {
-        0
-    } else {
-        unchanged.len() / 2
+    let unchanged_max = match reports.len() {
+        SEEDS_FOR_ALL_MARKS.. => 0,
+        28.. => unchanged.len() / 3,
+        _ => unchanged.len() / 2,
     };
     for report in reports {
         unchanged.retain(|name| report["property_changes"][name].is_null());

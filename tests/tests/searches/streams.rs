@@ -1,4 +1,4 @@
-//! A streams application alone passes on a cluster, and finds each mutant of streams groups.
+//! A streams application alone passes on a cluster, and finds the mutants of streams groups.
 
 use trialog_core::mutant;
 use trialog_sim::{Invariant, Template, run_plan};
