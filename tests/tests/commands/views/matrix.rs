@@ -22,7 +22,8 @@ const VERDICTS: [(&str, i32, &str); 13] = [
     ("cluster drain 1 --dry-run", 0, "secret-small-0"),
     ("cluster rebalance -r 3 --dry-run", 0, "secret-small-0"),
     ("cluster elect --dry-run", 0, "secret-lagging"),
-    ("cluster unregister 1", 1, "secret-small-0"),
+    // It names five replicas, and both internal topics may be on this broker.
+    ("cluster unregister 1", 1, "secret-lagging-0"),
     (
         "cluster check",
         1,
