@@ -196,11 +196,10 @@ impl Redactor {
 
     fn job_result(&self, token: Token, result: &mut JobResult) {
         match result {
-            JobResult::Validated(Ok(batch)) => {
+            // A body that stays has the checksum anyway, and LogAppendTime derives the written one from the header's.
+            JobResult::Validated(Ok(batch)) if !self.keep_payloads => {
                 batch.header.crc = 0;
-                if !self.keep_payloads {
-                    batch.body = zeros(batch.body.len());
-                }
+                batch.body = zeros(batch.body.len());
             }
             JobResult::Scanned(scanned) => {
                 for batch in &mut scanned.batches {
@@ -242,13 +241,14 @@ impl Redactor {
                 let records = batches.iter_mut().flat_map(|batch| &mut batch.records);
                 records.for_each(streams::redact_record);
             }
-            JobResult::Mapped(Err(_))
+            JobResult::Validated(_)
+            | JobResult::Mapped(Err(_))
             | JobResult::Cleaned(Err(_))
             | JobResult::Planned(_)
             | JobResult::DeadLetters(_)
             | JobResult::Listed(_) => {}
             // Only the topics of coordinators are unpacked, and a replay needs their records.
-            JobResult::Unpacked(_) | JobResult::Validated(Err(_)) | JobResult::Found(_) => {}
+            JobResult::Unpacked(_) | JobResult::Found(_) => {}
         }
     }
 }

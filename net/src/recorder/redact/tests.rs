@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use trialog_base::config::secrets::is_secret;
 use trialog_base::io::{Component, Input, Token};
+use trialog_base::work::{JobResult, ValidBatch};
 use trialog_core::node::api_table;
 use trialog_quorum::checkpoint::Checkpoint;
 use trialog_wire::ids::{ConnId, LeaderEpoch};
@@ -313,5 +314,29 @@ fn a_fragmented_snapshot_loses_its_secrets_and_stays_valid() {
         let [one, other] = SECRETS.map(|secret| fetch_in_fragments(&snapshot(secret), step));
         assert_eq!(one, other);
         assert_eq!(Checkpoint::decode(&one).unwrap().records.len(), 2);
+    }
+}
+
+/// The append of a batch with LogAppendTime computes the checksum that it writes from the one in the header.
+#[test]
+fn a_validated_batch_keeps_its_checksum_exactly_if_it_keeps_its_records() {
+    let record = RecordToWrite {
+        value: Some(SECRETS[0].into()),
+        ..RecordToWrite::default()
+    };
+    let batch = ValidBatch::trusted(&encode_batch(BatchOptions::default(), &[record])).unwrap();
+    let token = Token {
+        component: Component::Api,
+        slot: 0,
+        generation: 0,
+    };
+    for (keep_payloads, crc) in [(true, batch.header.crc), (false, 0)] {
+        let mut result = JobResult::Validated(Ok(batch.clone()));
+        Redactor::new(keep_payloads).job_result(token, &mut result);
+        let JobResult::Validated(Ok(redacted)) = result else {
+            panic!("{result:?}");
+        };
+        assert_eq!(redacted.header.crc, crc);
+        assert_eq!(redacted.body == batch.body, keep_payloads);
     }
 }
