@@ -63,13 +63,15 @@ pub fn previous_release() -> PathBuf {
 
 /// A Java program of Apache Kafka's jars.
 pub fn java(class: &str) -> Command {
-    java_with(&[], class)
+    let mut command = jvm();
+    command.args(["-cp", &class_path(), class]);
+    command
 }
 
-/// The same with further options for the JVM.
-pub(crate) fn java_with(options: &[String], class: &str) -> Command {
+/// The JVM of a tool, without a class path.
+pub(crate) fn jvm() -> Command {
     let mut command = Command::new("java");
-    command.args(options).args([
+    command.args([
         "-Xmx256m",
         "-XX:+UseSerialGC",
         "-XX:TieredStopAtLevel=1",
@@ -80,29 +82,32 @@ pub(crate) fn java_with(options: &[String], class: &str) -> Command {
         // Without these, the JVM warns of Kafka's memory maps and native codecs.
         "--sun-misc-unsafe-memory-access=allow",
         "--enable-native-access=ALL-UNNAMED",
-        "-cp",
     ]);
-    command.arg(class_path()).arg(class);
     command
 }
 
-/// JVM options with which a program saves its parsed classes at its first exit. Later starts of a broker or of its format
-/// tool then need about half the CPU time. The other tools gain little.
-pub(crate) fn class_archive(program: &str) -> [String; 3] {
+/// The JVM's arguments for a program that saves its parsed classes at its first exit. Later starts of a broker or of its format tool
+/// then need a third less CPU time; the other tools gain little. The JVM silently ignores such an archive if the class path has a
+/// directory, so a property names the logging configuration.
+pub(crate) fn with_class_archive(class: &str) -> [String; 7] {
     let executable = std::env::current_exe().expect("the test executable");
-    let archive = executable.with_file_name(format!("{program}.jsa"));
+    let archive = executable.with_file_name(format!("{class}.jsa"));
+    let logging = root().join("tests/kafka/log4j2.properties");
     [
         format!("-XX:SharedArchiveFile={}", archive.display()),
         "-XX:+AutoCreateSharedArchive".to_owned(),
         "-Xlog:disable".to_owned(),
+        format!("-Dlog4j2.configurationFile={}", logging.display()),
+        "-cp".to_owned(),
+        format!("{}/*", kafka_jars().display()),
+        class.to_owned(),
     ]
 }
 
-/// The directory is last, because a class archive allows none before its jars.
 pub(crate) fn class_path() -> String {
     format!(
-        "{}/*:{}",
-        kafka_jars().display(),
-        root().join("tests/kafka").display()
+        "{}:{}/*",
+        root().join("tests/kafka").display(),
+        kafka_jars().display()
     )
 }

@@ -11,7 +11,7 @@ use super::{Broker, CLUSTER_ID, Kind};
 use crate::layout::Layout;
 use crate::ports::{free_address, free_port};
 use crate::process::finish;
-use crate::tools::{binary, class_archive, class_path, java_with};
+use crate::tools::{binary, class_path, jvm, with_class_archive};
 
 /// These are 1 unless a test says otherwise, so that Kafka and Trialog behave alike at any size.
 const REPLICATION: [&str; 7] = [
@@ -331,7 +331,11 @@ impl Setup {
     pub fn try_format(&self) -> Result<(), String> {
         let config = self.config();
         let mut command = match self.kind {
-            Kind::Kafka => java_with(&class_archive("format"), "kafka.tools.StorageTool"),
+            Kind::Kafka => {
+                let mut tool = jvm();
+                tool.args(with_class_archive("kafka.tools.StorageTool"));
+                tool
+            }
             Kind::Trialog => Command::new(self.binary()),
         };
         command.arg("format");
@@ -377,12 +381,12 @@ impl Setup {
                         "-Xverify:none",
                     ],
                 });
-                if !self.measured {
-                    command.args(class_archive("broker"));
-                }
-                command
-                    .args(["-XX:-UsePerfData", "-cp", &class_path(), "kafka.Kafka"])
-                    .arg(config);
+                command.arg("-XX:-UsePerfData");
+                match self.measured {
+                    true => command.args(["-cp", &class_path(), "kafka.Kafka"]),
+                    false => command.args(with_class_archive("kafka.Kafka")),
+                };
+                command.arg(config);
             }
             Kind::Trialog => {
                 command.arg("start").arg(config).args(&self.arguments);
