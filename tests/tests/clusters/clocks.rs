@@ -224,7 +224,8 @@ fn a_time_that_a_broker_has_written_a_year_ahead_does_not_stop_retention() {
 #[ignore = "needs faketime"]
 fn clocks_that_are_corrected_one_by_one_are_trusted_once_they_agree() {
     let clocks = [(); 3].map(|()| FakeClock::new());
-    clocks.iter().for_each(|clock| clock.set("-2h"));
+    // Two hours would be flaky: a millisecond less is reported as 120 minutes.
+    clocks.iter().for_each(|clock| clock.set("-3h"));
     let next = std::cell::Cell::new(0);
     let attach = |setup| clocks[next.replace(next.get() + 1)].attach(setup);
     let mut cluster = Cluster::start_with(Kind::Trialog, &[], attach);
@@ -232,15 +233,15 @@ fn clocks_that_are_corrected_one_by_one_are_trusted_once_they_agree() {
     cli.text("topic create t -p 3 -r 1");
 
     clocks[0].set("+0");
-    await_warning(&cli, "the clock of node 1 is 2 hours ahead of the other");
+    await_warning(&cli, "the clock of node 1 is 3 hours ahead of the other");
     clocks[1].set("+0");
     let outvoted = Instant::now();
-    await_warning(&cli, "the clock of node 1 has jumped 2 hours ahead");
+    await_warning(&cli, "the clock of node 1 has jumped 3 hours ahead");
     // The regular readings are 30 s apart.
     assert!(outvoted.elapsed() < Duration::from_secs(20));
     clocks[2].set("+0");
     for node in 1..3 {
-        cluster.running(node).await_log("has jumped 2 hours ahead");
+        cluster.running(node).await_log("has jumped 3 hours ahead");
     }
     for partition in 0..3 {
         cli.pipe(&format!("produce t -p {partition}"), "x\n");
