@@ -3,11 +3,15 @@
 use std::collections::VecDeque;
 
 use trialog_base::chunk::ChunkLimits;
+use trialog_base::io::Cx;
+use trialog_base::mutate;
 use trialog_log::{Read, ReadId};
-use trialog_wire::ids::Offset;
+use trialog_wire::MetadataRecord;
+use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::local_log::chunk_read;
-use super::{Batch, CHUNK_BYTES, Content, Control, QuorumEvent};
+use super::{Batch, CHUNK_BYTES, Content, Control, QuorumEvent, SnapshotId};
+use crate::instrumentation::Mutant;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Applier {
@@ -20,6 +24,8 @@ pub(super) struct Applier {
     in_flight: VecDeque<Batch>,
     /// The snapshot being restored replaces the records that were applied before.
     is_replacing_image: bool,
+    /// The latest chunk of the snapshot being restored, which is held until the next one or the end.
+    held_chunk: Vec<MetadataRecord>,
     events: VecDeque<QuorumEvent>,
 }
 
@@ -126,14 +132,38 @@ impl Applier {
         self.is_replacing_image = true;
         self.in_flight.clear();
         self.read = None;
+        self.held_chunk.clear();
         self.emit(QuorumEvent::SnapshotStarted);
     }
 
-    /// All records of a snapshot that ends at `end` have been emitted.
-    pub fn on_restored(&mut self, end: Offset) {
-        self.applied = end;
+    /// Takes the next chunk of the snapshot `id`, and emits the previous one.
+    ///
+    /// An image's offset means that the image has everything up to there. So only the last chunk
+    /// has the snapshot's offset, and the others leave the image at -1.
+    pub fn on_snapshot_chunk(&mut self, cx: &mut Cx, id: SnapshotId, records: Vec<MetadataRecord>) {
+        let last = Offset(-1);
+        mutate!(cx.mutants, Mutant::ClaimOffsetOfPartialSnapshot => let last = id.end.previous());
+        self.emit_held_chunk(last, id.epoch);
+        self.held_chunk = records;
+    }
+
+    /// The snapshot `id` has no further chunk.
+    pub fn on_restored(&mut self, id: SnapshotId) {
+        self.emit_held_chunk(id.end.previous(), id.epoch);
+        self.applied = id.end;
         if std::mem::take(&mut self.is_replacing_image) {
             self.emit(QuorumEvent::SnapshotLoaded);
+        }
+    }
+
+    fn emit_held_chunk(&mut self, last: Offset, epoch: LeaderEpoch) {
+        let records = std::mem::take(&mut self.held_chunk);
+        if !records.is_empty() {
+            self.emit(QuorumEvent::Loaded {
+                last,
+                epoch,
+                records,
+            });
         }
     }
 }

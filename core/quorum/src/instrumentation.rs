@@ -7,6 +7,7 @@ trialog_base::mutants! {
     TrustFailedSnapshot,
     TruncateMetadataToKnownCommit,
     SkipRecordBehindSnapshot,
+    ClaimOffsetOfPartialSnapshot,
     VoteTwice,
     VoteForShorterLog,
     StandInSameEpoch,

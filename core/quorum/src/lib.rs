@@ -102,7 +102,7 @@ pub enum QuorumEvent {
     /// A batch of metadata records from a previous incarnation or another leader. It is committed, except on a single voter, where it commits
     /// with [`QuorumEvent::Leads`].
     Loaded {
-        /// Offset of its last record.
+        /// Offset of its last record. In a snapshot, it is -1 for every batch but the last.
         last: Offset,
         /// The epoch that it was written in.
         epoch: LeaderEpoch,

@@ -6,7 +6,7 @@ use trialog_wire::ids::{LeaderEpoch, Offset};
 
 use super::checkpoint::{self, CheckpointReader, SnapshotId};
 use super::snapshots::Chunk;
-use super::{MetadataLog, Phase, Quorum, QuorumEvent, readable};
+use super::{MetadataLog, Phase, Quorum, readable};
 
 impl Quorum {
     /// Finds the newest snapshot, and removes the files of interrupted ones.
@@ -134,19 +134,14 @@ impl Quorum {
                     // These records are not committed: the first leader appends them.
                     self.bootstrap.extend(records);
                 } else if !records.is_empty() {
-                    let last = id.end.previous();
-                    self.applier.emit(QuorumEvent::Loaded {
-                        last,
-                        epoch: id.epoch,
-                        records,
-                    });
+                    self.applier.on_snapshot_chunk(cx, id, records);
                 }
                 self.resume_at = Some(cx.now.mono);
             }
             Ok(Chunk::End(head)) => {
                 self.membership.restore(&self.config, id, &head);
                 self.log.on_restored(cx, store, id);
-                self.applier.on_restored(id.end);
+                self.applier.on_restored(id);
                 if let Err(message) = self.read_bootstrap(cx, store) {
                     self.fail(message);
                 }

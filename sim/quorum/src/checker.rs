@@ -132,6 +132,9 @@ impl Checker {
             "node {} truncates its log again before the last truncation has ended",
             log.key().id
         );
+        if process.is_restoring() {
+            return self.check_image(process);
+        }
         if !process.is_ready() {
             return Ok(());
         }

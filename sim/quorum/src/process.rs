@@ -52,6 +52,11 @@ impl Process {
         self.image
     }
 
+    /// Whether a snapshot is replacing its log.
+    pub fn is_restoring(&self) -> bool {
+        self.is_restoring
+    }
+
     /// Whether the node has started, and no snapshot is replacing its log.
     pub fn is_ready(&self) -> bool {
         (self.has_started || self.quorum.is_leading()) && !self.is_restoring
@@ -85,8 +90,9 @@ impl Process {
             && self.quorum.begin_snapshot(cx, SnapshotId { end, epoch })
         {
             let topic = message!(TopicRecord { topic_id: TOPIC_ID });
-            self.quorum
-                .add_to_snapshot(&[(topic.into(), 0), record(sum)]);
+            // With two chunks, an image can be loaded in part.
+            self.quorum.add_to_snapshot(&[(topic.into(), 0)]);
+            self.quorum.add_to_snapshot(&[record(sum)]);
             self.quorum.finish_snapshot(cx, log);
         }
         if !cx.mutants.is_any_enabled() {

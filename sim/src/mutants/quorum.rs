@@ -5,6 +5,9 @@ bank! {
     /// missing, or the snapshot is beyond the log end and the node cannot start.
     NameSnapshotTooFar: on 1 [Replay, NodeInvariant],
 
+    /// An image has the offset of its snapshot before all chunks are loaded.
+    ClaimOffsetOfPartialSnapshot: on quorum [Replay],
+
     /// A metadata snapshot is taken in the middle of a metadata transaction. (KIP-868.) It lacks the transaction's first records, so the node
     /// cannot replay the others and cannot start.
     SnapshotInTransaction: on 1 [Replay, NodeInvariant],

@@ -28,17 +28,12 @@ fn a_grown_log_gets_a_snapshot_and_startup_loads_it() {
     world.restart(usize::MAX);
     world.start();
     assert!(!world.store.files.contains_key(&leftover));
-    let chunks: Vec<usize> = world
-        .events
-        .iter()
-        .filter_map(|event| match event {
-            QuorumEvent::Loaded { last, records, .. } if *last == Offset(kept[1].end.0 - 1) => {
-                Some(records.len())
-            }
-            _ => None,
-        })
-        .collect();
-    assert_eq!(chunks, [1000, 1000, 500]);
+    let loaded = world.events.iter().filter_map(|event| match event {
+        QuorumEvent::Loaded { last, records, .. } => Some((last.0, records.len())),
+        _ => None,
+    });
+    let chunks = [(-1, 1000), (-1, 1000), (kept[1].end.0 - 1, 500)];
+    assert_eq!(Vec::from_iter(loaded.take(3)), chunks);
     assert_eq!(world.quorum.epoch(), LeaderEpoch(2));
 }
 

@@ -241,7 +241,7 @@ impl Guests {
                     continue;
                 };
                 let image = node.image();
-                // All chunks of the snapshot that a starting node loads have the same offset.
+                // The offset stays at -1 while a starting node loads the chunks of its snapshot.
                 let version = (image.offset, image.acls.len());
                 let known = pending
                     .results
