@@ -163,6 +163,7 @@ trialog_base::mutants! {
     SucceedEmptyBeforeDownload,
     RotatePastFirstPartition,
     AwaitMinBytesDespiteBacklog,
+    PauseDespiteUnreadRecords,
     OmitBatchAboveGrant,
     OmitLargeBatchOnDisk,
     ServeLastWaiterFirst,

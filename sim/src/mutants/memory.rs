@@ -58,6 +58,11 @@ bank! {
     /// A fetch waits for its `min_bytes` if its memory covers less than that.
     AwaitMinBytesDespiteBacklog: on 1 [Late],
 
+    /// A fetch pauses at a log's final empty batch, although that has used up `max_bytes` and
+    /// another partition has records.
+    PauseDespiteUnreadRecords: on 1 [Late]
+        missed "few seeds have both such a log and so small a fetch: see empty-batch-before-records.json",
+
     /// A batch that exceeds the memory of its fetch is never returned.
     OmitBatchAboveGrant: on 1 [Late, Progress, Protocol],
 

@@ -518,6 +518,20 @@ fn the_examples_lose_records_only_because_of_their_setting() {
 }
 
 #[test]
+fn an_empty_batch_does_not_delay_the_records_of_another_partition() {
+    let home = Home::new();
+    home.write(
+        "plan.json",
+        include_str!("../../plans/empty-batch-before-records.json"),
+    );
+    let run = "run --plan plan.json --seeds 1..4 --strict";
+    home.json(0, run);
+    let runs = home.json(1, &format!("{run} --mutant PauseDespiteUnreadRecords"));
+    let is_late = |run: &Value| run["violation"]["invariant"] == "late";
+    assert!(runs.iter().any(is_late), "{runs:?}");
+}
+
+#[test]
 fn a_move_discards_the_records_that_its_log_truncates() {
     let home = Home::new();
     // The seed draws the destination and the timing. About three seeds in ten expose the mutant.

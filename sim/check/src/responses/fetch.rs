@@ -346,11 +346,17 @@ impl Responses {
         };
         let final_gap = self.check_assumptions(&exchange, response, model);
         self.check_fetch_memory(&exchange, model);
+        let has_no_records = !with_records.iter().any(|log| exchange.has_records(*log));
         let mut omitted = Vec::new();
         for (log, partition) in &all {
             if node_view.image.topics.by_id(log.topic).is_some() {
-                if fits(partition) && !served_logs.contains(log) && final_gap != Some(*log) {
-                    omitted.push(*log);
+                if !served_logs.contains(log) && final_gap != Some(*log) {
+                    if fits(partition) {
+                        omitted.push(*log);
+                    } else if has_no_records && !totals.failed && !has_quota {
+                        // Empty batches have used up the limits, but that is no reason to wait.
+                        self.check_wait(&exchange, *log, model);
+                    }
                 }
                 if !listed.contains(log) && !is_throttled && request.memory.waited_until == 0 {
                     self.check_unchanged(&exchange, *log, model);

@@ -239,7 +239,7 @@ impl Fetches {
         if due == 0 {
             fetch.allow_remote_wait(cx.now.mono, logs);
         }
-        fetch.pause_at_empty_batches(cx.now.mono);
+        fetch.pause_at_empty_batches(cx, logs);
         Some(fetch)
     }
 

@@ -175,15 +175,20 @@ impl PendingFetch {
     /// KafkaJS takes its next offset from the records, so it fetches such a batch again at once, until
     /// the next write. Other consumers need the batch to reach the end, so it is only delayed. A new
     /// record ends the wait as usual.
-    pub(super) fn pause_at_empty_batches(&mut self, now: Instant) {
+    pub(super) fn pause_at_empty_batches(&mut self, cx: &mut Cx, logs: &LocalLogs) {
+        // A partition with local records counts no bytes if an empty batch has used up `max_bytes`.
+        let is_unread = |slot: &Slot| slot.result.more && !slot.awaits_remote(logs);
+        let has_unread = self.slots.iter().any(is_unread);
+        mutate!(cx.mutants, Mutant::PauseDespiteUnreadRecords => let has_unread = false);
         let is_idle = |slot: &Slot| slot.readable == 0 || slot.has_only_final_empty_batch();
         let readable: u64 = self.slots.iter().map(|slot| slot.readable).sum();
         if self.reader.is_client()
             && readable >= self.min_bytes.max(1)
             && self.slots.iter().all(is_idle)
+            && !has_unread
         {
             self.slots.iter_mut().for_each(|slot| slot.readable = 0);
-            self.poll_deadline = self.poll_deadline.min(now + EMPTY_BATCH_PAUSE);
+            self.poll_deadline = self.poll_deadline.min(cx.now.mono + EMPTY_BATCH_PAUSE);
         }
     }
 

@@ -77,14 +77,8 @@ impl Responses {
             };
             let from = fetch.partitions[&log].offset;
             // A client that would get only the empty batches at the end of a log is made to wait.
-            if fetch.params.min_bytes <= 1
-                && (!served.contains(&log) || fetch.has_records(log))
-                && let Some(overdue) = self.overslept(request, fetch.params, since, model)
-            {
-                let message = format!(
-                    "a fetch slept until its timeout, although {from} was available: {overdue}"
-                );
-                self.violate_at(log, from, Invariant::Late, &message, node_view, model);
+            if !served.contains(&log) || fetch.has_records(log) {
+                self.check_wait(fetch, log, model);
             }
             if since < request.arrived && !served.contains(&log) {
                 let known = earlier.as_ref().and_then(|earlier| earlier.get(&log));
@@ -102,6 +96,20 @@ impl Responses {
             }
         }
         self.fetches.omissions.insert(request.conn, current);
+    }
+
+    /// A fetch must not sleep until its timeout while `log` has a record for it.
+    pub(super) fn check_wait(&mut self, fetch: &Exchange<'_>, log: Log, model: &mut Model) {
+        if fetch.params.min_bytes <= 1
+            && let Some(since) = self.available_since(fetch, log, model)
+            && let Some(overdue) = self.overslept(fetch.request, fetch.params, since, model)
+        {
+            let from = fetch.partitions[&log].offset;
+            let message = format!(
+                "a fetch slept until its timeout, although {from} was available: {overdue}"
+            );
+            self.violate_at(log, from, Invariant::Late, &message, fetch.node_view, model);
+        }
     }
 
     /// Since when the record at the fetch offset is known to be readable and local. A download has
