@@ -125,6 +125,7 @@ pub struct Issuer {
     is_withdrawn: Arc<AtomicBool>,
     /// The number of requests that are still to fail.
     failures: Arc<AtomicU8>,
+    ignores_next: Arc<AtomicBool>,
 }
 
 impl Issuer {
@@ -137,6 +138,7 @@ impl Issuer {
             key: Arc::default(),
             is_withdrawn: Arc::default(),
             failures: Arc::default(),
+            ignores_next: Arc::default(),
         };
         let server = issuer.clone();
         std::thread::spawn(move || {
@@ -187,6 +189,11 @@ impl Issuer {
         self.failures.store(requests, Ordering::Relaxed);
     }
 
+    /// Sends nothing on the next connection, until the client closes it.
+    pub fn ignore_next_request(&self) {
+        self.ignores_next.store(true, Ordering::Relaxed);
+    }
+
     /// Replaces the signing key.
     pub fn rotate(&self) {
         self.key.fetch_add(1, Ordering::Relaxed);
@@ -223,6 +230,9 @@ impl Issuer {
     }
 
     fn serve(&self, mut stream: impl Read + Write) -> io::Result<()> {
+        if self.ignores_next.swap(false, Ordering::Relaxed) {
+            return io::copy(&mut stream, &mut io::sink()).map(drop);
+        }
         let (mut reader, mut head) = (BufReader::new(&mut stream), String::new());
         while !head.ends_with("\r\n\r\n") && reader.read_line(&mut head)? > 0 {}
         let header = |name: &str| {

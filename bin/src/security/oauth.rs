@@ -13,8 +13,10 @@ use trialog_terminal::exit::Failure;
 
 use super::invalid;
 
-/// How long a starting node tries to fetch a key set.
+/// A starting node tries to fetch a key set for at least this long.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The minimum number of attempts, as in Kafka. One slow response can use up `STARTUP_TIMEOUT`.
+const STARTUP_ATTEMPTS: u32 = 4;
 /// The least time between two fetches of a key set, however many clients name unknown keys.
 const FETCH_PAUSE: Duration = Duration::from_secs(1);
 /// How soon a file is read again, and a fetch that failed or returned no key is repeated.
@@ -89,11 +91,15 @@ fn fetch_keys(http: &Http, url: &str) -> Result<KeySet, FetchError> {
 /// An outage is no configuration error, after which a service manager would not restart the node.
 fn first_keys(mut fetch: impl FnMut() -> Result<KeySet, FetchError>) -> Result<KeySet, Failure> {
     let started = Instant::now();
+    let mut attempts = 0;
     loop {
+        attempts += 1;
         match fetch() {
             Ok(keys) => return Ok(keys),
             Err(FetchError::Permanent(why)) => return Err(invalid(why)),
-            Err(FetchError::Transient(why)) if started.elapsed() >= STARTUP_TIMEOUT => {
+            Err(FetchError::Transient(why))
+                if attempts >= STARTUP_ATTEMPTS && started.elapsed() >= STARTUP_TIMEOUT =>
+            {
                 return Err(Failure::failed(format_args!(
                     "{why}. Check the token issuer and its URL, and start the node again."
                 )));

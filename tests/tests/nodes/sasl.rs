@@ -347,6 +347,8 @@ fn an_outage_of_the_issuer_is_no_configuration_error() {
     issuer.fail(u8::MAX);
     let log = setup.try_start(Duration::from_secs(60)).err().unwrap();
     assert!(log.contains("exit status: 1 "), "{log}");
+    // The first attempt times out after 10 s, and the second is rejected.
+    issuer.ignore_next_request();
     issuer.fail(1);
     let _node = setup.start();
     let token = issuer.token("alice", |_| {});
