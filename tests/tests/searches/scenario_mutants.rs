@@ -2,6 +2,7 @@
 
 use trialog_core::mutant::{self, Mutant};
 use trialog_sim::script::Scenario;
+use trialog_tests::broker::full_or_smoke;
 
 use crate::simulation::scenarios::scenarios;
 
@@ -19,7 +20,7 @@ fn mutants(scenario: &str) -> impl Iterator<Item = Mutant> {
 #[test]
 fn a_scenario_detects_its_mutants() {
     let mut checked = 0;
-    for path in scenarios() {
+    for path in scenarios().into_iter().step_by(full_or_smoke(1, 3)) {
         let written = std::fs::read_to_string(&path).expect("a scenario");
         for mutant in mutants(&written) {
             let detects = Scenario::parse(&written).and_then(|scenario| scenario.detects(mutant));
