@@ -340,11 +340,5 @@ fn setups(kind: Kind, home: &Path, data: &Path, properties: &[(&str, &str)]) -> 
 fn setup(kind: Kind, home: &Path, data: &Path, properties: &[(&str, &str)], id: usize) -> Setup {
     let id = id.to_string();
     let setup = Setup::new(kind, &home.join(&id), &data.join(&id));
-    // This is the default, which `Setup` lowers to 1 s for a single Kafka node. In a cluster, a
-    // busy machine would then fence brokers and move their leaderships.
-    let setup = match kind {
-        Kind::Kafka => setup.with("broker.session.timeout.ms", "9000"),
-        Kind::Trialog => setup,
-    };
     setup.with("node.id", &id).with_all(properties)
 }

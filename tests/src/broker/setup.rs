@@ -83,8 +83,8 @@ impl Setup {
             .map(|(name, value)| (name.to_owned(), value))
             .collect();
         if kind == Kind::Kafka {
-            // After a kill its controller waits for the old session to end before it lets the broker in again.
-            properties.insert("broker.session.timeout.ms".to_owned(), "1000".to_owned());
+            // A heartbeat unfences the starting broker. The session keeps its default, because a
+            // short one expires on a busy machine, and the broker then loses its leaderships.
             properties.insert("broker.heartbeat.interval.ms".to_owned(), "200".to_owned());
         }
         Setup {
@@ -267,6 +267,11 @@ impl Setup {
     /// Java runs Apache Kafka as its own scripts do, and not so that it starts quickly.
     pub fn measured(mut self) -> Setup {
         self.measured = true;
+        if self.kind == Kind::Kafka {
+            // After a kill, its controller rejects the broker until the old session has ended.
+            let session = self.properties.entry("broker.session.timeout.ms".into());
+            session.or_insert_with(|| "1000".into());
+        }
         self
     }
 
