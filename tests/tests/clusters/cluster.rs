@@ -235,7 +235,8 @@ fn groups_and_producers_work_on_all_nodes() {
     let python = |script: &str, arguments: &[&str]| {
         let mut command = Command::new(root().join(".cache/python/bin/python"));
         command.arg(root().join("tests/python").join(script));
-        run(command.arg(&bootstrap).args(arguments), TIMEOUT)
+        // At the full size, Python needs 20 s of CPU time, and other tests share the cores.
+        run(command.arg(&bootstrap).args(arguments), 5 * TIMEOUT)
     };
     python("groups.py", &[]);
     python("roundtrip.py", &[broker::full_or_smoke("50000", "1000")]);
